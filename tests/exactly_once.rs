@@ -304,7 +304,8 @@ impl RecordGenerator {
     }
 }
 
-/// The error must be retriable, because the topic is about to switch to the new procedure.
+/// A batch for a procedure that a schema change has replaced must fail with a retriable error, because the
+/// topic is about to switch to the new procedure.
 #[test]
 fn batch_for_replaced_procedure_is_not_dead_lettered() {
     let before = registry();
@@ -330,8 +331,9 @@ fn batch_for_replaced_procedure_is_not_dead_lettered() {
     assert_eq!(harness.feed(0, &sent), [NEW, 0, 0], "a rejected batch must not count as a duplicate");
 }
 
-/// Sends a random mix of new batches, duplicates, sequence gaps and epoch changes. Split and whole batches
-/// are interleaved, as happens when a deployment makes a policy multi-partition.
+/// Sends a random mix of new batches, duplicates, sequence gaps and epoch changes. Batches that are split
+/// across partitions are interleaved with batches that are applied as a whole, as happens when a deployment
+/// makes a policy multi-partition.
 #[test]
 fn batch_admission_matches_model() {
     for seed in 0..6 {

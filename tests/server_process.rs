@@ -106,8 +106,8 @@ fn preallocates_memory_and_log_segments() {
     assert!(spares >= 5, "{spares} spare segments");
 }
 
-/// With `net_core`, the log thread and the query threads stay off the network thread's core, even though
-/// query threads are spawned from it. On a single-core machine, the server must still work.
+/// With `net_core`, the log thread and the query threads stay off the network thread's core, even though the
+/// network thread spawns the query threads. On a single-core machine, the server must still work.
 #[test]
 fn net_core_reserves_core_for_network_thread() {
     let server = Server::with(&Settings { keys: "net_core = true", ..Settings::default() });

@@ -119,7 +119,8 @@ fn snapshots_of_idle_server_compact_log() {
     assert_eq!(segments(&server), 2);
     take_snapshot(&server);
     assert_eq!(segments(&server), 2, "the log must be retained while there is only one snapshot");
-    // The second snapshot allows compaction up to the first, which takes effect with the next log write.
+    // The second snapshot allows the log to be compacted up to the first snapshot. The compaction takes
+    // effect with the next log write.
     take_snapshot(&server);
     take_snapshot(&server);
     assert_eq!(segments(&server), 1);

@@ -17,7 +17,8 @@ use tollgate_testkit::engine::ManualLog;
 pub(crate) const START_US: i64 = 1_772_445_600_000_000;
 /// Number of calls per log round.
 const BATCH_CALLS: u32 = 128;
-/// Number of calls that a harness runs before the next takes over. Interleaving cancels out speed drift.
+/// Number of calls that a harness runs before the next harness takes over. Taking turns makes changes in the
+/// machine's speed affect all harnesses equally.
 pub(crate) const TURN_CALLS: u32 = 200 * BATCH_CALLS;
 
 /// A function that writes the call parameters for the event with the given index.

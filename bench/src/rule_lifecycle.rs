@@ -89,7 +89,7 @@ pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
         clock::pause(Duration::from_secs_f64(seconds));
         Ok(())
     };
-    // This control shows how any CPU-bound work on the machine affects tail latency.
+    // As a control experiment, measure how unrelated CPU-bound work on the machine affects tail latency.
     let busy = || {
         let until_ns = clock::now_ns() + 3_000_000_000;
         while clock::now_ns() < until_ns {}

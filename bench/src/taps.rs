@@ -123,8 +123,9 @@ fn measure(kind: Kind, plan: &Plan, options: &Options) -> anyhow::Result<Measure
     let per_second = saturated.per_second();
     eprintln!("{name}: {per_second:.0} decisions/s saturated");
 
-    // Replay the same taps on a new instance. Later taps are slower because empty cards raise alerts, so
-    // continuing the stream at half this rate would exceed half load.
+    // Replay the same taps on a new instance. Later taps in the stream are slower, because cards that have
+    // run out of money raise alerts. Sending those taps at half of the measured rate would therefore use more
+    // than half of the contender's capacity.
     drop((connections, contender));
     let (contender, _) = prepare(kind, plan, options)?;
     let mut stream = TapStream::new(plan.seed, plan.population);

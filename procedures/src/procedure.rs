@@ -51,9 +51,9 @@ pub struct Procedure {
     pub internal: bool,
     /// Whether its writes free space, so that it may run while other writes are rejected for lack of space.
     pub frees_space: bool,
-    /// Whether its work is bounded by the size of the request. A slow call is rolled back and retried outside
-    /// its batch. Bounded calls get more time before that happens, because their slowness usually means a
-    /// busy machine.
+    /// Whether the procedure's work is bounded by the size of the request. Any call that runs too long is
+    /// rolled back and retried outside its batch. A bounded call gets more time before that happens, because
+    /// when it is slow, the cause is usually a busy machine rather than the call itself.
     pub is_bounded: bool,
     /// The tables whose rows for the partitioning key are prefetched.
     pub reads_tables: Vec<String>,

@@ -36,7 +36,7 @@ pub fn procedure(declaration: &ProcedureDecl, catalog: &Catalog) -> Option<Resul
 /// Returns an error message if a procedure or view cannot be planned in `after`. Those that were already
 /// broken in `before` are ignored.
 pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
-    // Every node plans the whole catalog when it loads it, so its procedures and views share one budget.
+    // A node plans all procedures and views when it loads the catalog, so they share one planning budget.
     let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
     let plan_error = |declaration: &ProcedureDecl, catalog, budget| {
         compile(declaration, declaration.statements()?, catalog, budget).err()
@@ -137,7 +137,7 @@ fn compile(
     };
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
     procedure.read_only = !writes;
-    // An UPDATE copies the whole row.
+    // Prefetch string data too, because an UPDATE copies the whole row.
     procedure.reads_strings = true;
     procedure
         .reads_tables
@@ -210,7 +210,7 @@ impl Body {
         call: &Call<'_>,
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
-        // Short calls never report their usage, so they do not touch the memory pool.
+        // Reserve memory lazily. Short calls finish before `watch` is invoked, so they never touch the pool.
         let mut memory = None;
         let watch = &mut |usage: Usage| {
             call.checkpoint.check_canceled();

@@ -133,7 +133,8 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
         everywhere(tasks.clone(), |ReadTaskEverywhere { number }| number).read_only().bounded(),
         in_partition(tasks.clone(), |RunTaskInPartition { number }| number),
         everywhere(tasks.clone(), |RunTaskEverywhere { number }| number),
-        // Schema changes that need space are rejected when they are planned.
+        // Allow this on a full node. Schema changes that need more space are rejected earlier, during
+        // planning.
         everywhere(tasks.clone(), |RunShortTaskEverywhere { number }| number).bounded().freeing_space(),
     ]
 }

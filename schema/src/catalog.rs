@@ -183,7 +183,8 @@ pub struct Ttl {
     pub unit_us: i64,
     /// The maximum number of rows deleted per batch in each partition.
     pub batch_size: u32,
-    /// The number of batches per second. With [`Ttl::DEFAULT_PACE`], a table with a backlog may exceed it.
+    /// The maximum number of batches per second. If the TTL uses [`Ttl::DEFAULT_PACE`], a table with a
+    /// backlog of expired rows may exceed this rate.
     pub max_frequency: u32,
 }
 

@@ -131,7 +131,8 @@ const FIELDS: [(&str, u32, u32, &str); 6] = [
     ("weekday", 0, 7, "SUN MON TUE WED THU FRI SAT"),
 ];
 
-/// The search horizon. Within this many days, every date, including February 29, falls on every weekday.
+/// The number of days to search for a match. Every combination of date and weekday occurs within this period,
+/// even for February 29.
 const CALENDAR_DAYS: i64 = 41 * 366;
 
 impl Cron {

@@ -91,7 +91,8 @@ enum RoleAction {
     Remove(Name),
 }
 
-/// Reads a password from the terminal or standard input. An argument would be visible to other local users.
+/// Reads a password from the terminal or standard input. Passwords are not accepted as command-line
+/// arguments, because other local users can see those.
 fn new_password() -> Result<String> {
     if !std::io::stdin().is_terminal() {
         let line = std::io::stdin().lines().next();
@@ -118,7 +119,8 @@ impl Name {
         Ok(items(&self.api.get(&path(&["users"]))?["users"]).iter().any(|user| user["name"] == *self.name))
     }
 
-    /// Updates a user. Checks that the user exists first, because the server would create a misspelled one.
+    /// Updates a user. Checks that the user exists first, because the server would create a new user if the
+    /// name were misspelled.
     fn change_user(&self, change: impl FnOnce() -> Result<Json>, outcome: &str) -> Result<ExitCode> {
         ensure!(self.user_exists()?, "user {} does not exist; see `tollgate user list`", self.name);
         let response = self.api.post(&path(&["users", &self.name]), &change()?)?;

@@ -30,7 +30,8 @@ Examples:
 impl Explain {
     pub(super) fn run(self) -> Result<ExitCode> {
         let query = self.number.map_or_else(String::new, |number| format!("?number={number}"));
-        // `/summary` is a separate endpoint. Percent-encode a letter so that it is routed as an ID.
+        // `/decisions/summary` is a separate endpoint. If the ID is "summary", percent-encode its first
+        // letter so that the server treats it as an ID.
         let path = path(&["decisions", &self.id]).replace("/summary", "/%73ummary");
         self.api.print(&self.api.get(&(path + &query))?, text)
     }

@@ -114,7 +114,8 @@ fn candidate_registries(program: Program, config: &Config) -> Result<Vec<Registr
         && config.cluster.is_enabled()
         && let Ok(with_example) = load(program.into_registry())
     {
-        // The configured files may depend on the example, and then load only with it.
+        // If the configured files depend on the example, loading them without it fails. That error is
+        // ignored, which leaves the registry with the example as the only candidate.
         return Ok(without_example.into_iter().chain([with_example]).collect());
     }
     Ok(vec![without_example?])
@@ -142,8 +143,9 @@ pub(super) fn with_packs(registry: Registry, directories: &[PathBuf]) -> Result<
     directories.iter().try_fold(registry, |registry, pack_dir| Ok(registry.pack(&packs::read(pack_dir)?)?))
 }
 
-/// Returns whether `data_dir` is missing and has the same parent as the configuration file. This rules out an
-/// unmounted disk: the parent is readable, and a mount point would be empty instead of missing.
+/// Returns whether `data_dir` is missing and has the same parent as the configuration file. In that case, the
+/// cause cannot be an unmounted disk: the parent is readable, and if `data_dir` were a mount point, it would
+/// be empty instead of missing.
 fn is_missing_beside(data_dir: &Path, file: &Path) -> bool {
     let parent = |path: &Path| std::path::absolute(path).ok()?.parent()?.canonicalize().ok();
     !data_dir.exists() && parent(data_dir).is_some_and(|directory| parent(file) == Some(directory))

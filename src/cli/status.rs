@@ -126,7 +126,8 @@ impl Overview {
     fn is_same_node(&self, status: &Json) -> bool {
         let difference_ms = status["process"]["started_ms"].as_i64().unwrap_or(0).abs_diff(self.started_ms);
         match status["cluster"]["nodes"][0]["member"].as_u64() {
-            // A cluster member reads the clock separately for the start time that it advertises.
+            // A cluster member's two ports report start times from separate clock readings, so allow them to
+            // differ slightly.
             Some(member) => u64::try_from(host_id(member)) == Ok(self.host_id) && difference_ms < 10_000,
             None => difference_ms == 0,
         }

@@ -214,7 +214,8 @@ impl LeaderTasks {
     }
 
     /// Downgrades a startup error to a warning on a cluster leader, and returns whether the step succeeded.
-    /// Exiting would not help, because each successor has the same files and would fail too.
+    /// If this node exited instead, the next leader would fail in the same way, because it has the same
+    /// configuration and schema files.
     fn tolerate(
         &self,
         leader_epoch: LeaderEpoch,

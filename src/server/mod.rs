@@ -134,7 +134,8 @@ impl Node {
             directory.record_compiled_schemas(&registry)?;
         }
         directory.pin_token_key(token_key.map(|key| key.fingerprint()).as_deref())?;
-        // Existing data may contain users. The check is repeated after recovery.
+        // Existing data may contain users, so assume for now that it does. The check is repeated after
+        // recovery, when the users are known.
         exposure::check(
             &config,
             config.has_configured_logins() || !directory.is_new() || directory.member.is_some(),
@@ -181,7 +182,8 @@ impl Node {
             );
         }
         core.executors.refresh(LEADERSHIP_TIMEOUT);
-        // A failed start must not change the setting of an existing database.
+        // Record whether compiled schemas are used only now, so that a failed start does not change that
+        // setting for an existing database.
         directory.record_compiled_schemas(&registry)?;
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
@@ -478,7 +480,8 @@ fn start_log(
         }
         let persisted = |number| replication.change(|consensus| consensus.persisted(number));
         log_thread::run(writer, requests, persisted, board, config.log.commit_delay, config.sync_every())?;
-        // The whole log is synced now. A failure only weakens the check at the next start.
+        // The whole log is synced now, so record where it ends. An error is ignored, because it only weakens
+        // the check for a truncated log at the next start.
         let _ = log_end::record(&config.data_dir, log_end::committed_index(&replication));
         Ok(())
     })

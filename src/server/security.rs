@@ -20,7 +20,8 @@ use tollgate_storage::Store;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Loads the accounts from partition 0 and logs the node's exposure. Fails if that exposure is insecure.
+/// Loads the accounts from partition 0 and logs how the node's ports are exposed to the network. Fails if
+/// they are exposed insecurely.
 pub(super) fn check(
     config: &Config,
     security: &Arc<Security>,

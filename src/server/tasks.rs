@@ -1,5 +1,6 @@
-//! Runs scheduled tasks (`CREATE TASK`) on the leader. Each schedule's base time is stored in a system table
-//! and each call has an idempotency key, so a failover neither restarts the interval nor repeats a run.
+//! Runs scheduled tasks (`CREATE TASK`) on the leader. Each task's base time, from which its next run is
+//! computed, is stored in a system table, and each call has an idempotency key. A failover therefore neither
+//! restarts the interval nor repeats a run.
 
 use super::components::{Core, Services};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
@@ -25,8 +26,8 @@ use tollgate_schema::{
 };
 use tollgate_sys::clock;
 
-/// Minimum interval at which a task stores its base time and idempotency keys. For more frequent tasks, the
-/// overhead outweighs the cost of an early run after a failover.
+/// Only tasks whose interval is at least this long store their base time and use idempotency keys. For more
+/// frequent tasks, that overhead outweighs the cost of an early run after a failover.
 const PERSISTENT_INTERVAL_MS_MIN: i64 = 2_000;
 /// Delay before retrying a call that failed with a temporary error.
 const RETRY_DELAY: Duration = Duration::from_millis(500);

@@ -89,7 +89,7 @@ fn leadership_transfer_acknowledges_all_applied_records() {
     assert_eq!(line::balance(&mut cluster.nodes[0].connect(), 1), cents);
 }
 
-/// If the machine stalls during shutdown, the last responses are lost, so one successful attempt is enough.
+/// A machine stall during shutdown can drop the last responses, so only one of three attempts has to succeed.
 #[test]
 fn stopping_follower_forwards_pending_responses() {
     let mut cluster = Cluster::start(&Settings::default());

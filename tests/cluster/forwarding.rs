@@ -1,4 +1,5 @@
-//! Clients of a follower do not notice a failover, and a request that may have caused it is not resubmitted.
+//! Clients of a follower do not notice a failover. A request that may have caused the leader to fail is not
+//! resubmitted to the new leader.
 
 use super::{load, sql};
 use crate::{
@@ -93,7 +94,8 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
     ]
 }
 
-/// Runs `fault` on the leader while both followers, and therefore its successor, have busy clients.
+/// Runs `fault` on the leader while both followers have busy clients, so that the next leader is certain to
+/// have some. Asserts that no client sees an error and that each deposit is applied once.
 fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize)) {
     load(&cluster.nodes[0]);
     let (leader, stop) = (cluster.leader(), Arc::new(AtomicBool::new(false)));

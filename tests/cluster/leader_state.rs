@@ -127,7 +127,8 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     let deployed =
         node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
-    // Only a leader with older files warns. On a busy machine, node 1 may have become the leader.
+    // The deployment prints a warning only if the leader's pack files are older than another node's. On a
+    // busy machine, node 1, which has the newest files, may have become the leader.
     let is_warned = String::from_utf8_lossy(&deployed.stderr).contains("started with newer schemas");
     if !is_warned {
         cluster.nodes[1].wait_for_log("from this node's files: ruleset");
@@ -141,7 +142,8 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     restart_with_action(&mut cluster, 1, "REJECT");
     assert_eq!(action_under(&mut cluster, "1"), "REJECT");
 
-    // The leader's files count as outdated until node 1 is reverted to the same files.
+    // Node 0's pack files count as outdated, even while it is the leader, until node 1 is reverted to the
+    // same files.
     assert_eq!(action_under(&mut cluster, "0"), "REJECT");
     restart_with_action(&mut cluster, 1, "PASS");
     let passes = || {

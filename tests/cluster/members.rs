@@ -59,7 +59,8 @@ fn scale_out_disk_loss_and_node_replacement_under_load() {
     assert_eq!(run_cli(&cluster.nodes[0], &["cluster", "add", "2"]), "2 has caught up and is now a voter\n");
     cluster.leader();
     assert!(run_failing(&fourth, &["cluster", "init"]).contains("already belongs to a cluster"));
-    // Use the name of the first seed: it handles the join, and it always considers itself alive.
+    // Reuse the name of the first seed node. That node handles the join and always considers itself alive, so
+    // the name is certain to be reported as taken.
     assert!(run_failing(&fourth, &["serve", "--name", "0"]).contains("a running node is already named 0"));
 
     let founder = report(&cluster.nodes[0]).nodes[0].view.member;
@@ -174,7 +175,8 @@ fn stale_copy_of_member_directory_is_detected() {
     // A node cannot detect that its whole volume was restored from a snapshot.
     fs::remove_dir_all(&directory).unwrap();
     fs::rename(&old, &directory).unwrap();
-    // A volume snapshot would have restored this file with its original creation time.
+    // A real volume snapshot would preserve this file's creation time, but the test's copy does not. Remove
+    // the file so that the node cannot use it to detect the copy.
     fs::remove_file(directory.join("birth")).unwrap();
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].spawn());
     [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_healthy());

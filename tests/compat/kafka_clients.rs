@@ -22,8 +22,8 @@ fn python(client: &'static str) -> impl Fn() -> Command {
     move || tools::kafka::python(client, program)
 }
 
-/// Configuration for kcat, which cannot create topics. The other clients run without it, because their
-/// metadata requests would recreate the topics they delete.
+/// Server configuration for kcat, which cannot create topics. The other clients run without automatic topic
+/// creation, because it would let their metadata requests recreate the topics they delete.
 const AUTO_CREATE_TOPICS: &str = "[kafka]\nauto_create_topics = true\n";
 
 fn run(start: Launcher<'_>, server: &Server, arguments: &[&str]) -> String {

@@ -1,5 +1,5 @@
-//! A minimal implementation of the VoltDB wire protocol. It is independent of the server's codec, so that a
-//! codec bug cannot cancel itself out.
+//! A minimal implementation of the VoltDB wire protocol. It is independent of the server's codec, because a
+//! bug could go unnoticed if the client and the server shared it.
 
 use crate::support::{Server, wait};
 use std::{

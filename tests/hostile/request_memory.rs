@@ -52,11 +52,12 @@ fn sql(server: &Server, text: &str) -> http::Reply {
     http::post(server.http, "/api/v1/sql", "application/json", &json!({ "sql": text }).to_string()).unwrap()
 }
 
-/// Sends a request that declares `missing` more bytes than it has, and does not read the response.
+/// Sends a request whose `Content-Length` exceeds the length of `body` by `missing` bytes, and does not read
+/// the response.
 fn send(server: &Server, path: &str, body: &str, missing: usize) -> TcpStream {
     let (mut socket, length) = (TcpStream::connect(server.http).unwrap(), body.len() + missing);
     let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json");
-    // The server may reject it before it is complete.
+    // The server may reject the request before all of it has been written.
     let _ = write!(socket, "{head}\r\nContent-Length: {length}\r\n\r\n{body}");
     socket
 }

@@ -56,7 +56,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
     deploy(&server);
     let snapshot =
         |server: &Server| http::post(server.http, "/api/v1/admin/snapshot", "application/json", "{}");
-    // Full segments are recycled as spares, which still contain their old records.
+    // Full log segments are retained as spare files for reuse, and still contain their old records.
     for round in 0..3 {
         (0..150).for_each(|number| drop(pay(&server, JANE, 1 + round * 150 + number)));
         assert_eq!(snapshot(&server).unwrap().status, 200);

@@ -210,7 +210,8 @@ fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
         json!([listed[0]["reasons"], listed[0]["grounds"], listed[1]]),
         json!([["Large", "Known"], ["Large"], null])
     );
-    // Some of these rows are in the same partition as the decision with this ID.
+    // These rows reuse the event ID `b` but have no decision. Some of them are in the same partition as the
+    // existing decision for `b`, which must not be attributed to them.
     for who in 8..24 {
         sql(&server, &format!("INSERT INTO uses VALUES ({who}, NOW, 'b', 1)"));
         let event = &get(&format!("/about/{who}"))["histories"][0]["events"][0];

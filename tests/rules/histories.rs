@@ -1,5 +1,5 @@
 //! Tests of paginated entity histories. Metro taps have no stored decisions, but must be listed and explained
-//! like events that do.
+//! in the same way as events that have a stored decision.
 
 use super::{deploy_ok, text};
 use crate::support::{

@@ -235,7 +235,8 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
     other.kill();
     other.change_config("four_eyes = false", "four_eyes = true");
     other.change_config("'key'", "'other'");
-    // Without a stored fingerprint, the node accepts the new key as its first.
+    // Without a stored key fingerprint, the node cannot detect that the token key has changed, and accepts
+    // the new key.
     fs::remove_file(other.data_directory().join("token-key-fingerprint")).unwrap();
     other.restart();
     let node = &cluster.nodes[leader];

@@ -47,7 +47,8 @@ impl Checkout {
     }
 }
 
-/// Returns an engineer's copy that lacks a rule which an analyst has deployed since.
+/// Returns a server and an engineer's outdated copy of the pack. The copy lacks a rule that an analyst
+/// deployed later.
 fn stale_checkout() -> (Server, Checkout) {
     let (server, engineer, analyst) =
         (Server::start(), Checkout::new("engineer"), Checkout::empty("analyst"));

@@ -90,8 +90,8 @@ fn users_and_topics_change_once_running_nodes_agree() {
         (["former", "latter"].map(has_topic), ["former", "latter"].map(status))
     };
     restart_with(&mut cluster.nodes[1], "'former'", "'latter'");
-    // Editing one node's file does not change the cluster, but that node no longer has the password of
-    // `former`.
+    // Editing one node's configuration file does not change the cluster's users or topics. However, that node
+    // rejects the user `former`, whose password is no longer in its file.
     assert_eq!(lead(&mut cluster, 1), ([true, false], [401, 401]));
     assert_eq!(lead(&mut cluster, 2), ([true, false], [200, 401]));
 
@@ -138,7 +138,8 @@ fn known_address_lockout_exemption_survives_failover() {
     let leader = cluster.leader();
     let follower = &cluster.nodes[(leader + 1) % 3];
     add_user(follower, "switch", &["monitor"]);
-    // This waits until the follower knows the user, without a failed login.
+    // Use an `admin` session to wait until the follower knows the new user. Polling with the new user's
+    // credentials could cause a failed login.
     let cookie = begin_session(follower, "admin");
     Exchange::send(follower, 1, "GET /api/v1/session", &[&cookie], "");
     volt(follower, "switch");

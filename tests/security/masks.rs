@@ -219,7 +219,8 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
         );
     }
     assert!(get("clerk", "decisions/o2").contains("REVIEW: ****"));
-    // An explanation uses the rules that were active at the time, whose reason had no personal data.
+    // An explanation uses the rules that were active when the decision was made. In that version of the
+    // rules, the reason contained no personal data.
     let harmless = get("clerk", "decisions/o3");
     assert!(
         harmless.contains("REVIEW: It is a throwaway address.") && !harmless.contains("ann@"),

@@ -373,7 +373,8 @@ fn pack_cannot_escalate_author_privileges() {
     assert!(rejection.body.contains("unknown table tollgate_accounts"), "{}", rejection.body);
 }
 
-/// A system procedure that is not marked as internal would be callable with DEFAULTPROC.
+/// Catches a system procedure that is mistakenly not marked as internal, which would let any user with the
+/// DEFAULTPROC permission call it.
 #[test]
 fn only_listed_system_procedures_are_callable() {
     let registry = tollgate::product_registry();

@@ -5,7 +5,7 @@ use crate::support::kafka_client;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use tollgate_protocol::kafka::messages::ApiKey;
 
-/// Returns about 40 MB, which is more than socket buffers hold.
+/// A query that returns about 40 MB, which is more than socket buffers hold.
 const LARGE: &str = "SELECT REPEAT('x', 20000) FROM generate_series(1, 2000)";
 
 fn start(grants: &[&str]) -> Server {

@@ -37,7 +37,8 @@ fn insert_and_panic(tx: &mut Tx<'_>, id: i32) -> Result<i64, Abort> {
     panic!("on purpose");
 }
 
-/// Waits until it runs on a long-call thread, then blocks without using `tx`, so that it cannot be canceled.
+/// Waits until this call is running on a long-call thread, then blocks without using `tx`, so that the call
+/// cannot be canceled.
 fn hang_alone(tx: &mut Tx<'_>, _id: i32) -> Result<i64, Abort> {
     while std::thread::current().name() != Some("long call") {
         std::hint::black_box(tx.now_us());

@@ -46,7 +46,7 @@ pub(super) const SNAPSHOTS: &str = "/data/snapshots";
 /// A reply to a client: the operation number, VoltDB status code and scalar result.
 pub(super) type Reply = (i64, i8, Option<i64>);
 
-/// A sink for the replies of one incarnation of a member.
+/// A sink for the replies of one incarnation of a member, that is, from one start until the next crash.
 #[derive(Default)]
 pub(super) struct Inbox {
     replies: Mutex<Vec<Reply>>,
@@ -265,7 +265,8 @@ impl Member {
         events.iter().for_each(|event| {
             up.engine.handle_event(event).unwrap_or_else(|e| panic!("member {}: {e}", self.id))
         });
-        // Allow fewer rounds in flight than the server does, so that blocks often have to stay open.
+        // Allow fewer rounds (log entries) in flight than the server does, so that the engine often has to
+        // keep adding transactions to its open blocks before it can propose them.
         let has_capacity = up.engine.rounds_in_flight() < 2;
         up.engine.flush(&mut up.consensus, has_capacity);
         for view in up.to_compare.take() {

@@ -403,7 +403,8 @@ impl World {
         self.replies(member);
         match self.members[member].write_snapshots() {
             Ok(count) => self.report.snapshots += u64::from(count),
-            // The server tolerates a failed snapshot, but this disk is broken and would soon crash it anyway.
+            // A real server tolerates a failed snapshot, but this disk is broken and would soon crash the
+            // member anyway.
             Err(_) => self.crash(member),
         }
     }

@@ -309,7 +309,8 @@ fn reserve_ports() -> Range<u16> {
     first..first + BLOCK
 }
 
-/// Probes without listening: a child that another thread is spawning would briefly keep a listener open.
+/// Returns whether `address` can be bound. The probe socket does not listen, because a child process that
+/// another thread is spawning could inherit it, and an inherited listener would briefly block the port.
 fn can_bind(address: SocketAddr) -> bool {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
     socket.set_reuse_address(true).and_then(|()| socket.bind(&address.into())).is_ok()

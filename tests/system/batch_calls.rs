@@ -57,7 +57,8 @@ fn all_partition_call_substitutes_local_key() {
         let words = call_partition(&mut connection, "WordsHere", partition, &[Value::Integer(10)]);
         assert_eq!(words.tables[0].rows, [[Value::BigInt(10)]], "one word, in this partition");
     }
-    // The key 7 is preserved in the partition that it belongs to.
+    // Every call passed the key 7. The partition that owns that key uses it unchanged, and each other
+    // partition gets a key of its own instead.
     expect![[r#"
         CARD_ID
           0

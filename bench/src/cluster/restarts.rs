@@ -12,8 +12,8 @@ type StopFn = fn(&mut Tollgate) -> anyhow::Result<()>;
 impl Run<'_> {
     /// Runs each restart scenario. The cluster must already contain the tap history.
     pub(super) fn restarts(&mut self, cluster: &mut LocalCluster) -> anyhow::Result<()> {
-        // Measure throughput again: more cards have run out of money by now, and their alerts make taps
-        // slower than during the initial load.
+        // Measure throughput again. More cards have run out of money by now, and each tap with such a card
+        // also writes an alert, so taps are slower than during the initial load.
         let taps = self.plan.history.taps.div_ceil(HISTORY_PER_FULL_LOAD);
         let rate = self.saturate(&cluster.nodes[cluster.leader()?], taps)? / 2.0;
         cluster.take_snapshots()?;

@@ -182,8 +182,8 @@ impl Tollgate {
 
     /// Posts JSON to the HTTP port and fails unless the status is 2xx.
     ///
-    /// This avoids `Connection`, whose large buffers fault in new huge pages. Creating ten connections can
-    /// stall a concurrent load generator for 50 ms.
+    /// This does not use `Connection`, because allocating its large buffers causes page faults on new huge
+    /// pages. Creating ten of them can stall a load generator that runs at the same time for 50 ms.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
         let (mut socket, mut response, mut chunk) = (TcpStream::connect(self.http)?, Vec::new(), [0; 4096]);
         socket.set_read_timeout(Some(Duration::from_secs(60)))?;

@@ -20,7 +20,8 @@ pub(crate) struct Schema {
     pub(crate) calls_per_s: f64,
     /// Load as a fraction of the initial saturated throughput.
     pub(crate) share: f64,
-    /// Load as a fraction of the final saturated throughput, with longer histories and more empty cards.
+    /// Load as a fraction of the saturated throughput at the end of the run, when histories are longer and
+    /// more cards have run out of money.
     pub(crate) final_share: f64,
     pub(crate) phases: Vec<Phase>,
 }

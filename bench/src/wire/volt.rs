@@ -164,7 +164,8 @@ impl Codec for VoltCodec {
     }
 }
 
-/// The handle of a reply, with a reader positioned at the table count or the status string of a failure.
+/// The handle of a reply, paired with a reader positioned at the table count if the call succeeded, or with
+/// the status string if it failed.
 type ReplyHeader<'a> = Result<(u64, Reader<'a>), (u64, &'a [u8])>;
 
 #[inline(always)]

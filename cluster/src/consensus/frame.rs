@@ -61,7 +61,8 @@ pub struct Heartbeat {
     pub peak_delays_ms: Vec<u64>,
     /// The reason it should not be the leader, if any.
     pub impediment: Option<Ineligibility>,
-    /// Whether it is ignoring a system clock jump. It can still lead, but would not expire any rows.
+    /// Whether the sender is ignoring a system clock jump. It can still become the leader, but it does not
+    /// expire rows by age while it ignores the jump.
     pub has_clock_jumped: bool,
     /// Warnings for operators.
     pub warnings: Vec<String>,

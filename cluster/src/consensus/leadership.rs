@@ -13,7 +13,8 @@ use super::{
 
 /// Maximum tolerated clock skew between members.
 const CLOCK_OFFSET_MAX_US: u64 = 500_000;
-/// Minimum duration of a skew before it counts. A delayed heartbeat briefly looks like a slow clock.
+/// Minimum time for which clocks must disagree before this node considers its clock skewed. A delayed
+/// heartbeat briefly looks like a slow clock.
 const CLOCK_SKEW_TICKS: u64 = 500 / TICK_MS;
 /// A failed handover delays calls for one election timeout, so attempts are this many timeouts apart.
 const HANDOVER_INTERVAL_TIMEOUTS: u64 = 6;
@@ -191,7 +192,8 @@ impl Consensus {
             return;
         }
         let survivors = self.replica.members().voters.iter().filter(|&&voter| self.is_alive(voter));
-        // Skip the first tick, because it may immediately follow the first voter's campaign.
+        // No voter campaigns on the first tick. The first voter campaigned when the leader's exit was
+        // detected, which may have been only an instant earlier.
         if waited != 1 && survivors.cycle().nth(waited.saturating_sub(1)) == Some(&self.replica.member()) {
             self.replica.campaign();
         }
@@ -234,7 +236,8 @@ impl Consensus {
                  commits resume"
             );
         }
-        // Heartbeats arrive but entries do not, so no follower could catch up for a handover.
+        // The followers report that they are healthy, yet nothing commits, so this node's entries are not
+        // reaching them. A handover needs a follower that has caught up, so step down instead.
         if waited_ms > 0
             && waited_ms.is_multiple_of(self.stall_timeout_max_ms())
             && self.has_healthy_quorum_of_followers()
@@ -283,8 +286,9 @@ impl Consensus {
         }
     }
 
-    /// Reports whether this node is ignoring a jump of its system clock. Call it periodically: such a
-    /// leader hands over to a node that has the same time and trusts its clock.
+    /// Records whether this node is ignoring a jump of its system clock. Call it periodically. A leader that
+    /// is ignoring a jump hands over to a voter whose time agrees with its own and whose clock has not
+    /// jumped.
     pub fn set_clock_jumped(&mut self, has_jumped: bool) {
         self.leadership.has_clock_jumped = has_jumped;
         if !has_jumped || self.ticks < self.leadership.next_handover_tick {

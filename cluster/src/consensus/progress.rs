@@ -16,14 +16,17 @@ use super::{Consensus, Heartbeat, Ineligibility, TICK_MS};
 pub const PROGRESS_CHECK_MS: u64 = 250;
 /// Lower bound of the stall timeout. It is several times the tick interval of an idle executor.
 const STALL_TIMEOUT_MIN_MS: u64 = 2_000;
-/// After this many stall timeouts, a follower's earlier delays no longer disqualify it.
+/// Once the leader has been stalled for this many stall timeouts, it hands over even to a follower that has
+/// recently had similar delays.
 const STALL_TIMEOUTS_MAX: u64 = 5;
-/// A process that loses this many milliseconds per second, in each of the last seconds, is starved of CPU.
+/// The process counts as starved of CPU if its ticks fall behind the clock by this many milliseconds per
+/// second for `STARVED_SECONDS` seconds in a row.
 const STARVED_MS: u64 = 250;
 const STARVED_SECONDS: usize = 4;
 /// Lifetime of a peak delay.
 const PEAK_TICKS: u64 = 30_000 / TICK_MS;
-/// Lifetime of a peak that exceeded its limit on the leader: it may recur only under a leader's load.
+/// Lifetime of a peak delay that exceeded its limit while this node was the leader. Such a peak is remembered
+/// longer, because the problem may only appear under a leader's load.
 const LEADER_PEAK_TICKS: u64 = 600_000 / TICK_MS;
 
 /// A part of a node that requests depend on. The order is that of [`Heartbeat::peak_delays_ms`]: only append.
@@ -147,9 +150,9 @@ impl Heartbeat {
 }
 
 impl Consensus {
-    /// Records whether each source has made progress since the previous check. Call it every
-    /// [`PROGRESS_CHECK_MS`] with the sources in the same order, from a thread that is none of them.
-    /// The log, the peer thread and the scheduler are measured internally.
+    /// Records whether each source (a monitored thread or partition) has made progress since the previous
+    /// check. Call it every [`PROGRESS_CHECK_MS`] with the sources in the same order, from a thread that is
+    /// not itself monitored. The log, the peer thread and the scheduler are measured internally.
     pub fn check_progress(&mut self, sources: &[(Component, bool)]) {
         // A standalone node never ticks.
         let is_standalone = self.ticks == 0;
@@ -183,7 +186,8 @@ impl Consensus {
         self.progress.measure_scheduler(self.now.monotonic_us, self.ticks);
         for component in Component::ALL {
             let delay_ms = match component {
-                // Reported early, so that a leader knows about starved followers before it acts.
+                // Use only the last two seconds, so that a starved follower reports its delay before a
+                // starved leader decides to hand over to it.
                 Component::Scheduler => self.progress.lost_ms[0].min(self.progress.lost_ms[1]),
                 _ => self.progress.delay_ms(component),
             };
@@ -246,7 +250,8 @@ impl Consensus {
         stalled.or(starved).map(Component::problem)
     }
 
-    /// Returns a follower that is clearly better in a component that exceeds its limit here.
+    /// Returns a follower to hand over to if a component of this node exceeds its delay limit and the same
+    /// component performs clearly better on that follower.
     pub(super) fn healthier_successor(&self) -> Option<u64> {
         let own_log_ms = self.progress.peaks[Component::Log as usize].delay_ms;
         let successor_for = |component| {

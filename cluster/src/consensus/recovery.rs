@@ -30,8 +30,8 @@ impl Consensus {
         })
     }
 
-    /// Adopts the term of a recovering member if there is no leader. That member only trusts log reports from
-    /// a later term than that of its lost entries.
+    /// Adopts the term of a recovering member if there is no leader. The recovering member trusts this node's
+    /// log status only if this node's term is later than the term of the lost entries.
     pub(super) fn assist_recovery(&mut self, heartbeat: &Heartbeat) {
         if let Some(log) = heartbeat.log.filter(|log| log.is_recovering && self.replica.leader().is_none()) {
             self.replica.advance_term(log.term);
@@ -41,7 +41,8 @@ impl Consensus {
     /// Returns whether a message must be withheld from Raft because this member is recovering.
     pub(super) fn intercept_for_recovery(&mut self, message: &RaftMessage) -> bool {
         let Some(floor) = self.vote_floor else { return false };
-        // A leader never resends entries that were acknowledged in its current term.
+        // A leader never resends entries that were acknowledged in its current term, so ask it to start a new
+        // term.
         if let Some(request) = self.replica.reelection_request(message) {
             self.frames.push((request.to(), Frame::Raft(request)));
             return true;

@@ -86,8 +86,8 @@ impl LogIndex {
         self.inner().groups.remove(&group);
     }
 
-    /// Returns the record that contains an entry, and the range of its indexes that later records have not
-    /// overwritten.
+    /// Returns the record that contains an entry, and the range of entry indexes for which that record is
+    /// still current.
     fn locate(&self, group: u32, index: u64) -> Option<EntryLocation> {
         let inner = self.inner();
         let runs = inner.groups.get(&group)?;

@@ -74,7 +74,11 @@ impl ReceiptFile {
     }
 
     /// Sets the term and the vote floor of a log whose valid records end at `sequence`, and makes both
-    /// durable. Must be called before a torn tail is truncated, because that destroys the evidence.
+    /// durable. The vote floor is an upper bound on the entries that may have been acknowledged and then
+    /// lost.
+    ///
+    /// Must be called before a torn tail is truncated, because the torn record may be the only sign that
+    /// entries were lost.
     pub(super) fn recover(
         &mut self,
         log: Option<&mut GroupReplay>,

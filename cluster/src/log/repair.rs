@@ -144,7 +144,8 @@ fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option
         for part in
             format::decode_payload(&record.payload).ok()?.into_iter().filter(|part| part.group == group)
         {
-            // Only a later entry or a reset proves that no discarded record held the newest entries.
+            // A discarded record may have held the newest entries. That is ruled out only if a retained
+            // record appends an entry or resets the log.
             is_end_known |= !part.entries.is_empty() || part.start().is_some_and(|start| start.reset);
             is_vote_known |= part.has_vote();
             log.apply(part).ok()?;

@@ -208,7 +208,7 @@ mod tests {
     use super::*;
     use crate::disk::FaultyDisk;
 
-    /// Otherwise, every attempt on a full disk would leave another file behind.
+    /// If incomplete spares were not removed, every attempt on a full disk would leave another file behind.
     #[test]
     fn dropping_incomplete_spare_removes_its_file() {
         let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));

@@ -42,7 +42,8 @@ pub struct LogConfig {
     pub spares_at_open: usize,
     /// The ID written to new segments. Segments with a different ID are rejected.
     pub database: DatabaseId,
-    /// The group that has members on other nodes, if any. The log keeps a receipt for it.
+    /// The group that has members on other nodes, if any. The log records this group's last synced position
+    /// in a separate receipt file, so that recovery can detect a lost tail.
     pub replicated_group: Option<u32>,
 }
 

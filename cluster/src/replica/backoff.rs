@@ -32,7 +32,8 @@ impl Replica {
         }
         backoff.elections = backoff.elections.saturating_add(is_new_term.into());
         backoff.ticks += 1;
-        // Repeating a pre-vote aborts nothing, and a healed network partition should be noticed quickly.
+        // Pre-votes do not back off. Repeating one does not abort an election in progress, and frequent
+        // attempts quickly detect that a network partition has healed.
         let factor: u64 = match raft.state {
             StateRole::PreCandidate => 1,
             _ => 1 << backoff.elections.saturating_sub(1).min(DOUBLINGS_MAX),

@@ -26,7 +26,8 @@ pub struct GroupConfig {
     pub election_tick: usize,
     /// Ticks between heartbeats.
     pub heartbeat_tick: usize,
-    /// A voter rejects a candidate of lower priority unless its log is longer.
+    /// Election priority. A voter rejects a candidate whose priority is lower than its own, unless the
+    /// candidate has the longer log.
     pub priority: i64,
     /// Maximum size of uncommitted proposals. Above it, `propose` returns `ProposeError::Busy`.
     pub uncommitted_bytes_max: u64,

@@ -280,11 +280,13 @@ impl Replica {
     }
 
     fn propose_entry(&mut self, mut entry: Entry) -> Result<Position, ProposeError> {
-        // A follower would forward the proposal, and its outcome would be unknown.
+        // On a follower, raft-rs would forward the proposal to the leader, and the caller could not learn its
+        // outcome.
         if !self.is_leader() {
             return Err(ProposeError::NotLeader { leader: self.leader() });
         }
-        // On a single node the entry goes straight into a checksummed record.
+        // A single node needs no entry checksum, because the entry goes straight into a checksummed log
+        // record.
         if !self.members.is_single_member() {
             (entry.term, entry.index) = (self.term(), self.last_index() + 1);
             checksum::add(&mut entry);

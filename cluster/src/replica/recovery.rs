@@ -42,8 +42,9 @@ impl Replica {
         }
     }
 
-    /// Returns a request to stand for reelection at once, if `message` is from the leader of an earlier term.
-    /// Raft's own reply would depose it too, but leave the cluster leaderless for an election timeout.
+    /// If `message` is from the leader of an earlier term, returns a request for that leader to start a new
+    /// election immediately. The standard Raft reply would only make the leader step down, leaving the
+    /// cluster without a leader for an election timeout.
     pub(crate) fn reelection_request(&self, RaftMessage(message): &RaftMessage) -> Option<RaftMessage> {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         (is_from_leader && message.term < self.term() && self.leader().is_none()).then(|| {

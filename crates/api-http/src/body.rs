@@ -72,7 +72,8 @@ pub fn decoded_bytes(body: &[u8]) -> usize {
             b'\\' => is_escaped = in_string,
             b'"' => in_string = !in_string,
             _ if in_string => {}
-            // Containers start with four slots. While one doubles, it has three slots for each value.
+            // A container initially allocates four slots. While it doubles in size, its old and new
+            // allocations together take three slots for each value.
             b'[' | b'{' => bytes += 4 * VALUE_BYTES,
             b',' => bytes += 3 * VALUE_BYTES,
             b':' => bytes += 2 * VALUE_BYTES,

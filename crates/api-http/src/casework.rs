@@ -115,8 +115,8 @@ fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Requires the PERSONAL permission if the pack has personal keys, because a list of masked keys would be
-/// useless.
+/// Requires the PERSONAL permission if the pack has personal keys. Callers without it are rejected instead of
+/// getting masked results, because a list of masked keys is useless.
 fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> Result<(), ApiError> {
     let registry = context.router.registry();
     let mut policies = registry.policies().iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));

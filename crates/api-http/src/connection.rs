@@ -148,8 +148,8 @@ struct GuardedStream {
     header_deadline: Option<Pin<Box<Sleep>>>,
     /// Whether any bytes of those headers have arrived.
     header_started: bool,
-    /// The time of the slot's last request when it was last checked. A change means that the headers were
-    /// complete.
+    /// The most recently observed value of `slot.last_call_us()`. When that value changes, the headers of a
+    /// request have arrived in full, so the header deadline is reset.
     last_request_us: u64,
     /// Set while a write is blocked. The guard protects the connection from eviction.
     stalled: Option<(Pin<Box<Sleep>>, InFlight)>,

@@ -142,7 +142,8 @@ mod tests {
         assert_eq!(found, FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>());
     }
 
-    /// A module that the first page imports but `index.html` does not preload costs an extra round trip.
+    /// Checks that `index.html` preloads every module that the first page imports. Each module that is not
+    /// preloaded costs an extra round trip.
     #[test]
     fn initial_load_is_small_and_preloaded() {
         let page = FILES.iter().find(|(name, _)| *name == PAGE).unwrap().1;

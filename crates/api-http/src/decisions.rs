@@ -67,8 +67,8 @@ pub(crate) async fn list(
     let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX);
     let (registry, now_us) = (context.router.registry(), clock::wall_us());
     let (mut found, mut newest_us, mut scanned) = (Vec::new(), filter.after.unwrap_or(0), 0);
-    // Read the decisions of compiled procedures first, so that their timestamps cannot move the cursor past
-    // an unread stored decision.
+    // Read the decisions of compiled procedures before the stored decisions of policies. In the opposite
+    // order, their timestamps could move the cursor past a decision that was stored between the two reads.
     outcomes.retain(|outcome| filter.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
     // Compiled procedures do not record matching rules for accepted events.
     outcomes.retain(|outcome| filter.rule.is_none() || *outcome != Outcome::Accept);
@@ -104,7 +104,8 @@ pub(crate) async fn list(
     found.extend(recorded);
     found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
     let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
-    // A partition that was read early can still make decisions older than the newest one in this page.
+    // Partitions are read at different times. After its read, a partition can still make decisions that are
+    // older than the newest one in this page, so the cursor must not pass the earliest read time.
     let cursor = newest_us.min(complete_us).max(filter.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
     let mut found = masked_for(&context, &registry, &caller, found.into(), "recent decisions").await?;
@@ -175,7 +176,8 @@ async fn page_before(context: &HttpContext, before_us: i64, limit: usize) -> Res
         read_us = read_us.min(response.read_us);
         let partition_decisions =
             response.decisions.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
-        // This partition may have more decisions, so the merged page is incomplete before its oldest one.
+        // This partition reached the limit and may have older decisions. The merged page is therefore
+        // complete only back to the oldest decision that this partition returned.
         if let Some((_, oldest)) = partition_decisions.last().filter(|_| partition_decisions.len() == limit) {
             from_us = from_us.max(Some(oldest.decided_us));
         }

@@ -53,8 +53,9 @@ impl Handlers {
         with_challenge(response, challenge)
     }
 
-    /// Charges a large body to the main pool if the client has valid credentials. This is needed because a
-    /// cluster node buffers the body before the leader authenticates the request. It does not grant access.
+    /// Charges a large body to the main memory pool, instead of the allowance for unauthenticated clients, if
+    /// the client has valid credentials. A cluster node needs this early check because it buffers the body
+    /// before the leader authenticates the request. The check does not grant access.
     pub(crate) async fn select_memory_allowance(
         &self,
         request: Request,

@@ -94,7 +94,8 @@ pub(crate) async fn change(
         return Err(ApiError::malformed(format!("too many entries; the limit is {ENTRIES_MAX} per request")));
     }
     let registry = context.router.registry();
-    // Reading the list before and after the change would reveal the token of a chosen number.
+    // Sending untokenized numbers requires PERSONAL, because a caller could learn the token of any number by
+    // reading the list before and after the change.
     if registry.policies().is_list_tokenized(&list)
         && !put.iter().map(|put| &put.entry).chain(&remove).all(|entry| model::is_token(&entry.0))
     {

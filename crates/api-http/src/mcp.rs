@@ -110,8 +110,8 @@ pub(crate) async fn handle(
                     ));
                 }
             };
-            // Clients show tool errors to the assistant, which can then fix its query. They hide protocol
-            // errors.
+            // Report a failure as a tool error, which clients show to the assistant so that it can fix its
+            // query. Clients do not show protocol errors to the assistant.
             let (is_error, text) = outcome.map_or_else(|text| (true, text), |json| (false, json.to_string()));
             json!({ "content": [{ "type": "text", "text": text }], "isError": is_error })
         }

@@ -8,7 +8,7 @@
 //!   request that can change state; other clients send neither.
 //! - A body must have a JSON content type. Forms in old browsers send neither header, but cannot set that
 //!   type. Only the VoltDB API accepts forms, because its clients send them. GET requests never change state.
-//!   Policies also accept the content types of bank messages.
+//!   Policy endpoints also accept XML and binary bodies, for ISO 20022 and ISO 8583 messages.
 
 use crate::{error::ApiError, schemas, volt_json};
 use axum::{

@@ -336,7 +336,8 @@ async fn roll_back(
 ) -> Result<Response, ApiError> {
     let registry = context.router.registry();
     let before = active_pack(&registry, &name)?;
-    // An idempotency key implies retries, and each retry would roll back one more version.
+    // A client that sends an idempotency key expects retries to be safe. Without a target ruleset or
+    // `If-Match`, each retry would roll back one more version.
     if identity(&headers)?.is_some() && request.to.is_none() && !headers.contains_key(header::IF_MATCH) {
         let reason =
             "rollback does not support Idempotency-Key; specify the target ruleset to make retries safe";

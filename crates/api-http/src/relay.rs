@@ -1,5 +1,6 @@
-//! Forwards requests from a follower to the leader. If the leader is lost before it responds, the request is
-//! resubmitted with the receipts of whatever it committed, so that it takes effect exactly once.
+//! Forwards requests from a follower to the leader. If the leader is lost before it responds, the follower
+//! resubmits the request together with its receipts, which record the steps that have already committed. The
+//! request therefore takes effect exactly once.
 
 use crate::{HttpContext, body, budget, error::ApiError, handlers::Handlers, max_age};
 use axum::{
@@ -78,7 +79,8 @@ fn may_read_memory(request: &Request) -> bool {
     request.method() == Method::GET || request.uri().path() == "/mcp"
 }
 
-/// Returns whether all effects of a request have receipts. Membership changes and background jobs do not.
+/// Returns whether every effect of a request is recorded in a receipt, which makes the request safe to
+/// resubmit. Membership changes and background jobs produce no receipts.
 fn has_receipts(path: &str) -> bool {
     let segments: Vec<_> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
     !matches!(segments[..], ["cluster", ..] | ["packs", _, "erase"] | ["packs", _, "policies", _, "run"])

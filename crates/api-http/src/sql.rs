@@ -157,8 +157,8 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Awaits `statements`, and requests cancellation if the client disconnects. It then keeps waiting, because a
-/// write may be too far along to stop.
+/// Awaits `statements`, and requests cancellation if the client disconnects. Keeps waiting after requesting
+/// cancellation, because a write may be too far along to stop.
 pub(crate) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, statements: F) -> F::Output {
     let (cancel, mut statements) = (CancelOnDrop(cancellation), pin!(statements));
     tokio::select! {

@@ -221,8 +221,8 @@ async fn remove(broker: &Arc<KafkaBroker>, topic: &Arc<Topic>) -> Result<(), Adm
     check_mutable(topic)?;
     let _changing = broker.admin_lock.lock().await;
     if broker.topics.with_id(&topic.id).is_none() {
-        // The topic was deleted concurrently. Its name may have been reused, so look up an empty name to get
-        // the error.
+        // The topic was deleted concurrently, and a new topic may already have its name. Looking up the empty
+        // name always produces the "unknown topic" error.
         return find_topic(broker, "").map(drop);
     }
     removal::remove(broker, topic).await.map_err(|error| call_error(&error))

@@ -16,8 +16,8 @@ const BYTES_MAX: usize = 64 << 20;
 /// The approximate bookkeeping overhead per batch.
 const OVERHEAD_BYTES: usize = 200;
 
-/// A topic's serial and a partition. The topic number is unsuitable, because it is derived from the name,
-/// which can be reused.
+/// A topic's `StreamTopic::serial` and a partition index. `Topic::number` is not used, because it is derived
+/// from the name, so a recreated topic would see the cached batches of its predecessor.
 pub(crate) type CacheKey = (i64, i32);
 
 /// A memory-bounded cache of record batches, keyed by stream, partition and offset.

@@ -38,7 +38,7 @@ pub(crate) struct KafkaBroker {
     /// Held to prevent topics from being deleted.
     pub(crate) deletion_lock: tokio::sync::RwLock<()>,
     pub(crate) removals: Removals,
-    /// Set when the leader epoch in which the broker was opened has ended or leadership is being transferred.
+    /// Set when this node loses leadership or starts to transfer it. A broker serves only one leader epoch.
     is_closed: tokio::sync::watch::Sender<bool>,
 }
 

@@ -60,7 +60,7 @@ pub(crate) enum Disposition {
 /// The resources that a request holds until its response is ready.
 struct Admission {
     memory: Reservation,
-    /// Its share of the bytes that one connection may pipeline.
+    /// The request's share of the bytes that one connection may pipeline.
     _window: OwnedSemaphorePermit,
 }
 

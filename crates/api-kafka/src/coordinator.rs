@@ -192,13 +192,14 @@ impl Coordinator {
         }
     }
 
-    /// Returns the sequence number of the last commit. Read it before deleting offsets.
+    /// Returns the sequence number of the last commit. Read it before deleting offsets, so that
+    /// `record_offsets_deleted` can detect a concurrent commit.
     pub(crate) fn last_commit(&self) -> u64 {
         self.last_commit.load(Ordering::Relaxed)
     }
 
-    /// Removes a group whose stored state was deleted with its offsets, unless a member has since joined or
-    /// committed after `last_commit`.
+    /// Removes a group from memory after its stored state and offsets were deleted. The group remains if a
+    /// member has joined in the meantime, or if it committed offsets after `last_commit`.
     pub(crate) fn record_group_deleted(&self, group: &str, last_commit: u64) {
         self.record_offsets_deleted(group, last_commit);
         self.with_groups(|groups| groups.on_expired(group));

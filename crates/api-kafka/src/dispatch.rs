@@ -140,7 +140,8 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
                 || reader.string_bytes() > NETWORK_THREAD_BYTES_MAX;
             return Ok((request, is_large));
         }
-        // Free the unreserved memory before waiting.
+        // The reservation does not cover the decoded request, so drop the request while waiting for memory
+        // and decode it again afterward.
         drop(request);
         memory.resize(needed).await?;
     }

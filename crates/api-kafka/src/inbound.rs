@@ -203,7 +203,8 @@ impl Inbound<'_> {
             let Some(record) = records.next_ref().transpose()? else { break };
             set.clear();
             headers.clear();
-            // A card number could appear anywhere in the record, so none of it is retained for a dead letter.
+            // If the policy tokenizes fields, a plaintext card number could appear anywhere in the record.
+            // The key, value and headers are then not retained for a dead letter.
             for (key, value) in record.headers.iter().filter(|_| !has_tokens) {
                 ingest_batch::put(&mut headers, Some(key));
                 ingest_batch::put(&mut headers, *value);
@@ -280,7 +281,8 @@ impl<'a> RecordReader<'a> {
         topic: &'a ProcedureTopic,
         registered: &'a RegisteredProcedure,
     ) -> Result<RecordReader<'a>, ProduceError> {
-        // A procedure that was just replaced by a deployment has no policy. Its batch is rejected later.
+        // A procedure that a deployment has just replaced has no policy, so fall back to the topic's policy.
+        // The batch is rejected later in that case.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
         if policy.is_some_and(Policy::has_tokens) && router.token_key().is_none() {
             return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));

@@ -151,7 +151,7 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
     let (mut calls, mut handles) = (SystemCalls::new(&broker.context.router), Vec::new());
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
-        // Each check parses the subscriptions of all members.
+        // Yield between topics, because each check parses the subscriptions of all members.
         tokio::task::yield_now().await;
         let error = match broker.groups.check_offset_delete(group, &topic.name) {
             Err(rejection @ GroupError::SubscribedToTopic) => code(rejection),

@@ -154,7 +154,8 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
             let Some(Ok(batch)) = Batches::new(batch.freeze()).next() else { continue };
             offset = offset.max(base_offset + i64::from(batch.head.last_offset_delta) + 1);
             let max_ms = batch.head.max_timestamp_ms;
-            // A page can hold a thousand batches that each decompress to megabytes.
+            // Yield before decompressing, because a page can hold a thousand batches that each expand to
+            // megabytes.
             if max_ms > best.1 && batch.head.compression() != Ok(Compression::None) {
                 tokio::task::yield_now().await;
             }

@@ -161,7 +161,7 @@ pub(crate) async fn start(
             let outcome = outcome.unwrap_or_else(|mut rejection| {
                 let detail_bytes =
                     rejection.records.iter().map(|(_, reason)| size_of::<(i32, String)>() + reason.len());
-                // The batch is rejected either way.
+                // Omit the per-record errors if there is no memory for them. The batch is still rejected.
                 if budget.memory.try_grow(2 * detail_bytes.sum::<usize>()).is_err() {
                     rejection.records = Vec::new();
                 }
@@ -299,7 +299,8 @@ fn single_batch(records: Option<Bytes>) -> Result<Batch, ProduceError> {
     Ok(batch)
 }
 
-/// Rejects a batch from the future, which would block retention for all batches after it.
+/// Rejects a batch whose timestamp is too far in the future. If stored, such a batch would prevent all later
+/// batches from expiring.
 fn check_timestamp(topic: &Topic, timestamp_ms: i64) -> Result<(), ProduceError> {
     // After a clock jump, producers may agree with either the node clock or the system clock.
     let ahead_ms = timestamp_ms.saturating_sub(clock::wall_us().max(clock::system_us()) / 1000);

@@ -50,11 +50,13 @@ impl ProduceBudget {
             self.reserve(limit).await?;
             records = offload::run(async { batch.records(limit) }).await;
         }
-        // A corrupt batch may have failed at its last byte.
+        // Count the full limit for a corrupt batch, because decompression may have failed only at the last
+        // byte.
         self.decompressed_bytes += records.as_ref().map_or(limit, Records::plain_bytes);
         let retained = reserved + records.as_ref().map_or(0, Records::plain_bytes);
         if self.memory.try_resize(retained).is_err() {
-            // Free the unreserved memory before waiting.
+            // The reservation does not cover the records, so drop them while waiting for memory and
+            // decompress them again afterward.
             drop(records);
             self.reserve(retained - reserved).await?;
             records = batch.records(limit);

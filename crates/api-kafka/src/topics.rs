@@ -373,8 +373,8 @@ impl Topics {
     }
 }
 
-/// Returns the rejection message for a topic whose procedure is declared but unavailable. With
-/// `may_be_unknown`, it also covers procedures that are not declared.
+/// Returns the rejection message for a topic whose procedure is declared but unavailable. If `may_be_unknown`
+/// is set, also returns a message when the procedure is not declared at all.
 fn missing_procedure(registry: &Registry, def: &TopicDef, may_be_unknown: bool) -> Option<String> {
     let TopicSource::Procedure(name) = &def.source else { return None };
     let is_unknown = may_be_unknown && registry.find(name).is_none();

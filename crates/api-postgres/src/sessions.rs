@@ -27,7 +27,8 @@ struct Entry {
     secret: i32,
     cancellation: Arc<Notify>,
     activity: Activity,
-    /// A session shares its entry with its mirrors on the same node.
+    /// The number of `Registration` guards for this entry. A mirror, which is the leader's copy of a
+    /// forwarded session, shares the entry of the original session if both are on the same node.
     registrations: usize,
 }
 
@@ -74,7 +75,8 @@ impl Sessions {
 }
 
 impl Registration {
-    /// Registers a mirror under the key of the original session, unless another session has that ID.
+    /// Registers a mirror (the leader's copy of a forwarded session) under the cancel key of the original
+    /// session. Does nothing if an unrelated session has the same process ID.
     pub(crate) fn adopt(&mut self, key: CancelKey) {
         let mut entries = self.sessions.entries.lock();
         if key == self.key || entries.get(&key.process).is_some_and(|entry| entry.secret != key.secret) {

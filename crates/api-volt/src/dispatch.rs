@@ -133,7 +133,8 @@ impl Dispatcher {
             batch_call::submit(&self.call_sink, &self.caller, body, received_us).await;
         }
         for (position, call) in parsed.system.into_iter().enumerate() {
-            // One read can hold a thousand calls that each return the whole catalog.
+            // Yield and apply backpressure between calls, because one socket read can hold a thousand calls
+            // that each return the whole catalog.
             if position > 0 {
                 tokio::task::yield_now().await;
                 self.sink.wait_for_capacity().await;

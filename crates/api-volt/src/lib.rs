@@ -77,7 +77,7 @@ impl Drop for Registration {
     }
 }
 
-/// A guard that stops the writer after its queued output, however the connection ends.
+/// A guard that makes the writer send its queued output and then stop, regardless of how the connection ends.
 struct CloseOnDrop(Arc<ConnectionSink>);
 
 impl Drop for CloseOnDrop {

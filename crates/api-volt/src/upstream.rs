@@ -42,7 +42,8 @@ const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// A call that is retained until its outcome is known.
 pub(crate) struct ForwardedCall {
     pub(crate) ticket: Ticket,
-    /// The client's handle, which need not be unique. In `frame`, the request ID replaces it.
+    /// The call handle that the client chose, which need not be unique. `frame` contains the ticket's request
+    /// ID instead of this handle.
     pub(crate) handle: i64,
     pub(crate) is_batch: bool,
     pub(crate) frame: Bytes,
@@ -236,7 +237,8 @@ impl Forwarder {
         let Some(mut call) = in_flight.remove(&request) else { return false };
         let has_failed =
             || !Response::from_frame(reply).is_ok_and(|response| response.status == Status::Success);
-        // A successful batch call may contain failed rows.
+        // After the forwarding channel closes, a failure is not final, so keep the call for `recover`. Batch
+        // calls are always kept, because a successful batch response may contain failed rows.
         if is_channel_closed && (call.is_batch || has_failed()) {
             call.ticket.running_since = None;
             in_flight.insert(request, call);

@@ -51,7 +51,8 @@ pub(crate) struct ConnectionSink {
     metrics: Arc<ConnectionMetrics>,
     /// Cancels the connection's SQL statements when the client disconnects.
     pub(crate) cancellation: Cancellation,
-    /// Set if a follower forwards the calls. Their handles are then request IDs.
+    /// The forwarding channel, if this connection comes from a follower. On such a connection, each call
+    /// handle is a request ID.
     pub(crate) channel: Option<Arc<Channel>>,
 }
 
@@ -68,8 +69,8 @@ struct ReplyMemory {
     unsent_bytes: usize,
 }
 
-/// The memory factor for a pending reply: 2x for the partition's buffer, which grows by doubling, plus one
-/// copy.
+/// The bytes reserved per byte of a pending reply: two for the partition's buffer, which grows by doubling,
+/// and one for a copy of the reply.
 const PENDING_COPIES: usize = 3;
 
 pub(crate) struct Outgoing {

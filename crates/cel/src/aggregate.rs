@@ -92,8 +92,8 @@ pub(crate) struct AggregateState<'a> {
     /// The remaining row count of each `recent` step, and the timestamp of the last row to reach each
     /// `session` step.
     steps: Vec<i64>,
-    /// The elements seen by a distinct aggregate. Callers control these values, so a hash table with a fixed
-    /// seed could be driven to quadratic time.
+    /// The elements seen by a distinct aggregate. This is a tree because clients control the values and could
+    /// force collisions in a hash table with a fixed seed.
     seen: BTreeSet<Ordered<'a>>,
     /// Budget steps for each row.
     row_cost: u64,

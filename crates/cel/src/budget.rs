@@ -91,7 +91,8 @@ pub(crate) fn exhausted() -> ! {
     resume_unwind(Box::new(Exhausted))
 }
 
-/// A regular expression that charges its worst case before each search, because a search cannot be stopped.
+/// A regular expression that charges the worst-case cost of each search to the budget in advance, because a
+/// running search cannot be interrupted.
 #[derive(Clone, Debug)]
 pub(crate) struct MeteredRegex {
     regex: regex::Regex,

@@ -16,7 +16,7 @@ use tollgate_schema::{row::Slot, types::Type, value::Decimal};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub(crate) u32);
 
-/// A subexpression whose value appears in explanations: a variable or an observation.
+/// A subexpression whose value appears in explanations: an event field or a query result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Subexpression {
     pub origin: Origin,

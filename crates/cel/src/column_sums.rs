@@ -72,8 +72,8 @@ impl Computation {
     }
 }
 
-/// Writes a sum or an average. The common integer sum is constructed in place, because moving it would cause
-/// a store-forwarding stall.
+/// Writes a sum or an average. The common case, an integer sum, is constructed directly in `output`, because
+/// copying it from a temporary would cause a store-forwarding stall.
 #[inline(always)]
 pub(crate) fn write_result(output: &mut Observed, sum: i128, kind: Kind, is_average: bool, count: i64) {
     match i64::try_from(sum) {

@@ -86,8 +86,9 @@ impl<'a> Scope<'a> {
         Ok((value(self, left).map_err(|no_value| self.merge_no_value(no_value, right))?, value(self, right)?))
     }
 
-    /// Combines the left operand's failure with that of the right operand, `other`. A missing row value must
-    /// not mask a missing event value, or `p.device == device` would differ from `device == p.device`.
+    /// Combines the left operand's failure with that of the right operand, `other`. If both a row value and
+    /// an event value are missing, `NoValue::Event` takes precedence. Otherwise, the result of `p.device ==
+    /// device` would depend on the order of its operands.
     #[cold]
     fn merge_no_value(&self, no_value: NoValue, other: NodeId) -> NoValue {
         if no_value == NoValue::Row { self.scalar(other).err().unwrap_or(no_value) } else { no_value }
@@ -183,7 +184,8 @@ impl<'a> Scope<'a> {
         match self.scalar(id) {
             Ok(Scalar::Text(text)) => Ok(!text.is_empty()),
             Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
-            // Propagate the overflow, or a huge total would make `given(total) && total > 1000` false.
+            // Propagate the overflow. If it counted as a missing value, a huge total would make `given(total)
+            // && total > 1000` false.
             Err(NoValue::Overflow) => Err(NoValue::Overflow),
             other => Ok(other.is_ok()),
         }

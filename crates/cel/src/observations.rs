@@ -83,7 +83,7 @@ fn write_integer(number: i64, bytes: &mut Vec<u8>) {
         return bytes.extend_from_slice(&[PRESENT, rest as u8]);
     }
     if rest < 1 << 28 {
-        // The length of a sum is hard to predict, so encode up to four bytes without branching.
+        // Sums vary in encoded length, so encode up to four bytes without a mispredicted branch.
         let length = (rest.ilog2() / 7 + 1) as usize;
         let digits = (0..4).fold(0, |digits, index| digits | (rest & 0x7F << (7 * index)) << index);
         let end = bytes.len() + 1 + length;

@@ -17,7 +17,8 @@ pub enum Observed {
     /// An integer, or a timestamp or duration in microseconds.
     Integer(i64),
     Float(f64),
-    /// The high and low halves of a decimal. The alignment of an `i128` would enlarge the enum.
+    /// The high and low halves of a decimal. Storing it as an `i128` would increase the enum's alignment and
+    /// size.
     Decimal(i64, u64),
     Text(Box<str>),
     Binary(Box<[u8]>),

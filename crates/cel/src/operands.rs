@@ -282,7 +282,8 @@ fn no_value_reason(code: &Code, id: NodeId) -> Option<String> {
 /// Pushes the operands that contribute to the magnitude of a node's result.
 fn push_magnitudes(code: &Code, id: NodeId, pending: &mut Vec<NodeId>) {
     match code.node(id) {
-        // Large operands, such as Unix timestamps in microseconds, can have a small difference.
+        // Do not follow these operands. The result can be small even if they are large, as when subtracting
+        // two Unix timestamps.
         Node::Arithmetic(Operator::Remainder | Operator::Subtract, ..) => {}
         Node::Arithmetic(Operator::Divide, dividend, _) => pending.push(*dividend),
         Node::Arithmetic(..)

@@ -21,8 +21,9 @@ pub(crate) struct Precondition {
     time_offset: usize,
     /// The range that covers all counted windows, relative to the event time.
     range: Range,
-    /// Relative time limits, newest row first. A condition may be true if row `i` is later than entry `i`.
-    /// The entry is `None` if no condition requires exactly `i + 1` rows.
+    /// Window starts relative to the event time. Entry `i` is the earliest start among the conditions that
+    /// require `i + 1` rows, or `None` if there is no such condition. The precondition is met if, for some
+    /// `i`, row `i` (counting from the newest) is later than entry `i`.
     after_us: Vec<Option<i64>>,
 }
 
@@ -80,7 +81,8 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
         _ => return None,
     };
     let range = Range::relative(&aggregate.windows)?;
-    // An overflow counts as a match, and a single row can cause one.
+    // A rule whose arithmetic overflows is treated as a match, and a single row is enough to cause an
+    // overflow.
     let rows_max = if may_overflow(code, aggregate) { 1 } else { ROWS_MAX };
     (rows > 0).then_some((aggregate, range, rows.min(rows_max) as usize))
 }

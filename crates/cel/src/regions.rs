@@ -155,8 +155,8 @@ impl Regions<'_> {
         found.collect()
     }
 
-    /// Returns a condition whose range for `value` starts where `region` ends. Returns `None` if there is
-    /// none, or if one covers the whole boundary.
+    /// Returns a condition whose range for `value` starts where `region` ends. Returns `None` if there is no
+    /// such condition, or if such a condition matches all events just beyond that end and so leaves no gap.
     fn adjacent_condition(&self, index: usize, region: &Region, value: NodeId, end: i128) -> Option<usize> {
         // Also try `end + 1`, because `< 100` and `> 100` leave a gap of a single value.
         [end, end + 1].into_iter().find_map(|begin| {

@@ -209,8 +209,8 @@ impl HistoryScan {
         earlier_rows + rows.rows.len()
     }
 
-    /// Collects the rows in a range. `flush` consumes each full batch and returns whether to continue. It is
-    /// called out of line so that the loop's state stays in registers.
+    /// Collects the rows in a range. `flush` consumes each full batch and returns whether to continue.
+    /// `flush` is not inlined, so that the loop's state stays in registers.
     #[inline]
     fn gather<'a>(
         &self,

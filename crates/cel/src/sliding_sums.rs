@@ -145,7 +145,8 @@ impl<'a, F: RuleInputs> PastRows<'a, F> {
     fn scan(self, summand: impl Fn(RowRef<'a>) -> i128, closed: &mut ClosedWindows<'_>) -> CountAndSum {
         let PastRows { inputs, entity, history, time_offset, at_us } = self;
         let start = ScanPosition { time_offset, after_us: i64::MAX, totals: (0, 0) };
-        // Use a separate cursor for each path. If the slow path borrowed it, it could not stay in registers.
+        // Use a separate cursor for each path. The slow path takes its cursor's address, so if both paths
+        // shared a cursor, the fast path could not keep it in registers.
         if let Some(rows) = inputs.contiguous_rows(entity, history, at_us) {
             let mut cursor = start;
             rows.visit_without_strings(

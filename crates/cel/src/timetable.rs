@@ -158,8 +158,8 @@ impl Timetable {
     }
 }
 
-/// The signatures of running totals hash this output. It must depend only on the file, and not on the cache,
-/// so that totals survive a redeployment.
+/// This output is hashed into the signature that identifies running totals. The output must depend only on
+/// the file, and not on the cache, so that totals survive a redeployment.
 impl fmt::Debug for Timetable {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.debug_tuple("Timetable").field(&self.digest).finish()

@@ -24,8 +24,8 @@ use tollgate_storage::{Measure, Summands, Timeline};
 /// depend on row order.
 pub(crate) const SUMMAND_MAX: u128 = 1 << 90;
 
-/// Budget steps for one term of one row. Writes update totals outside any event's budget, so a row that needs
-/// more is marked irregular and left to a scan.
+/// Budget steps for evaluating one `Term` on one row. This limit is needed because writes update totals
+/// outside any event's budget. If a row exceeds it, windows that contain the row are scanned instead.
 const SUMMAND_STEPS: u64 = 100_000;
 
 /// The plan for executing one history's queries with running totals.
@@ -34,7 +34,8 @@ pub(crate) struct WindowTotals {
     entity: usize,
     history: usize,
     time_offset: usize,
-    /// The definition of the totals. Its edges are the start of each window, followed by the event time.
+    /// The definition of the totals. Its *edges* are the timestamps at which totals are read: the start of
+    /// each window, followed by the event time.
     measure: Measure,
     windows: Vec<Vec<Window>>,
     /// The range of each window relative to the event time, if constant.
@@ -140,7 +141,8 @@ impl WindowTotals {
 
     /// Builds the entity's totals if its windows hold at least `rows_needed` rows.
     fn build(&self, timeline: Timeline<'_>, scope: &Scope<'_>, mut rows_needed: usize) {
-        // Count again, because the scan may have been long only for queries that cannot use totals.
+        // Count the rows in these windows. The scan may have read many more rows on behalf of queries that
+        // cannot use totals.
         let edges_us = self.edges_us(scope);
         let after_us = edges_us.iter().copied().fold(scope.at_us, i64::min);
         timeline.visit(scope.at_us, |row| {
@@ -162,7 +164,8 @@ impl WindowTotals {
         ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(at_us))).chain([at_us]).collect()
     }
 
-    /// Computes the results from `totals`. Returns false if a window contains an irregular row.
+    /// Computes the results from `totals`. Returns false if a window must be scanned because it contains an
+    /// irregular row (see `Terms`).
     fn compute(&self, totals: &[i128], first: usize, results: &mut [Observed]) -> bool {
         let width = self.measure.width;
         let at_event = &totals[self.windows.len() * width..];

@@ -136,7 +136,7 @@ fn parse_default(text: &str, declared_type: Type) -> Option<Value> {
 }
 
 fn type_of(columns: &ResultTable, row: &[Value]) -> Result<Type> {
-    // COLUMNS calls it COLUMN_SIZE, PROCEDURECOLUMNS calls it PRECISION.
+    // The size column is named COLUMN_SIZE in the COLUMNS result and PRECISION in PROCEDURECOLUMNS.
     let size = columns.integer(row, "COLUMN_SIZE").or_else(|| columns.integer(row, "PRECISION"));
     let max = size.and_then(|size| u32::try_from(size).ok());
     let octets = columns.integer(row, "CHAR_OCTET_LENGTH");

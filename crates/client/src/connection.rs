@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn connection_refused_suggests_a_remedy() {
-        // A released ephemeral port could be taken by another test.
+        // Use port 1. If this test bound and released an ephemeral port instead, another test could take it.
         let free = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
         let text = message(Connection::open(&free.into()));
         assert_eq!(

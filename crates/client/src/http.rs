@@ -148,7 +148,7 @@ impl HttpClient {
             _ if is_proxy => ClientError::Unreachable { server, error },
             _ if is_dns => ClientError::UnknownHost { server, error },
             Some(ErrorKind::ConnectionRefused) => ClientError::ConnectionRefused { server, option: "--http" },
-            // The operating system never reports these kinds; they come from the handshake.
+            // The operating system never reports these error kinds, so they must come from the TLS handshake.
             Some(ErrorKind::Other | ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
                 if self.base.is_https =>
             {

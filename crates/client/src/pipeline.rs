@@ -195,7 +195,7 @@ impl<T: Send + 'static> Pipeline<T> {
 
 impl<T> Pipeline<T> {
     fn close(&mut self) {
-        // The peer may have closed it already.
+        // Ignore errors, because the server may have closed the socket already.
         let _ = self.stream.socket().shutdown(Shutdown::Both);
         if let Some(reader) = self.reader.take()
             && let Err(panic) = reader.join()

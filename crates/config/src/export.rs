@@ -34,8 +34,8 @@ pub struct ExportConfig {
     /// Maximum number of unexported rows per stream and partition. Beyond it, the oldest rows are trimmed and
     /// never exported.
     pub backlog_rows_max: u64,
-    /// Whether an exactly-once export resumes from the locally stored offset even if Kafka has lost the
-    /// export's state or the data lake already has files with later offsets.
+    /// Whether to force an exactly-once export to resume from the locally stored offset. This is needed if
+    /// Kafka has lost the export's state, or if the data lake already has files with later offsets.
     pub reset: bool,
     /// Additional librdkafka properties.
     pub properties: BTreeMap<String, String>,

@@ -53,7 +53,8 @@ pub enum CompiledSchemas {
     /// The default if the key is omitted, because older configurations rely on it.
     Enabled,
     Disabled,
-    /// An existing database or cluster keeps its setting. A new one does not get the metro example.
+    /// An existing database or cluster keeps its current setting. A new database starts without the
+    /// compiled-in metro example.
     Auto,
 }
 
@@ -96,8 +97,8 @@ pub struct Config {
     pub partitions: u16,
     /// Number of executor threads. 0 selects three quarters of the CPU cores, rounded up.
     pub executors: usize,
-    /// Whether to pin the network thread to the first core. The log thread and all executors except the first
-    /// then avoid that core.
+    /// Whether to pin the network thread to the first core. That core is then shared with the first executor,
+    /// while the log thread and the other executors avoid it.
     pub net_core: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]

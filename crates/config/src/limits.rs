@@ -16,11 +16,13 @@ pub const LARGE_FRAME_MAX_MS: u64 = 30_000;
 /// Size of one socket read. The calls in a read form one batch for the executor.
 pub const READ_BYTES: usize = 64 << 10;
 
-/// Maximum consecutive full reads from a socket whose calls still run on the network thread. More indicate a
-/// backlog, so the executor threads take over. A short backlog is cheaper than a handoff to another core.
+/// Maximum number of consecutive socket reads that may fill the read buffer while the socket's calls still
+/// run on the network thread. More full reads indicate a sustained backlog, so the executor threads take
+/// over. For a short backlog, running the calls in place is cheaper than handing them to another core.
 pub const FULL_READS_MAX: u32 = 2;
 
-/// Number of queued calls at which an executor thread is woken. Fewer run on the submitting thread.
+/// Number of queued calls at which an executor thread is woken. Below this number, the submitting thread runs
+/// the calls itself.
 pub const EXECUTOR_WAKE_CALLS: usize = 24;
 
 /// Maximum in-flight calls per connection. At the limit, the server stops reading the socket to apply
@@ -41,7 +43,7 @@ pub const LOGIN_MAX_MS: u64 = 10_000;
 pub const CONNECTIONS_MAX: usize = 4_096;
 
 /// Additional connections per port reserved for operators, health probes and metric scrapes. When all are in
-/// use, a new one evicts the one that has been idle longest.
+/// use, the longest-idle reserved connection is closed to admit a new connection.
 pub const OPERATOR_CONNECTIONS: usize = 16;
 
 /// Maximum connections that are being sent a reject message. Further ones are closed without a message.
@@ -57,8 +59,8 @@ pub const REJECT_MESSAGE_MAX_MS: u64 = 1_000;
 /// idle timeout, and the VoltDB Java client pings much more often.
 pub const CLIENT_EVICTION_IDLE_MS: u64 = 600_000;
 
-/// Idle time after which an HTTP connection can be evicted from a full port. HTTP clients expect this, so it
-/// only has to cover the gap between a busy client's requests.
+/// Idle time after which an HTTP connection can be evicted from a full port. HTTP clients expect idle
+/// connections to be closed, so this time only has to exceed the gap between a busy client's requests.
 pub const HTTP_EVICTION_IDLE_MS: u64 = 1_000;
 
 /// Minimum interval between similar log messages about unauthenticated clients, to prevent log flooding.
@@ -70,7 +72,8 @@ pub const BATCH_CALLS_MAX: usize = 16 << 10;
 /// Maximum batches queued per executor. A batch is at most [`READ_BYTES`] unless a single request is larger.
 pub const EXECUTOR_BATCHES_MAX: usize = 256;
 
-/// Maximum inputs that an executor processes before it emits blocks. This bounds the batching delay.
+/// Maximum inputs that an executor processes before it sends its blocks to the log. A block is one
+/// partition's batch of transaction effects. This limit bounds the batching delay.
 pub const INPUTS_PER_LOOP_MAX: usize = 64;
 
 /// Number of calls after which an executor finishes the current batch and emits blocks. This also bounds the
@@ -84,8 +87,8 @@ pub const NOTIFICATIONS_PER_LOOP_MAX: usize = 16;
 /// catching up stops reading from the leader above this size.
 pub const FOLLOWER_BACKLOG_BYTES: usize = 8 << 20;
 
-/// Maximum size of unapplied entries on a follower that is needed for the quorum. It is large because a
-/// column change may rewrite an entire table.
+/// Maximum size of unapplied entries on a follower that is needed for the quorum. The limit is large because
+/// applying a column change may rewrite an entire table, and entries accumulate in the meantime.
 pub const FOLLOWER_BACKLOG_BYTES_MAX: usize = 1 << 30;
 
 /// Size of queued entries at which a follower wakes its executors. Smaller amounts wait for the next tick.
@@ -109,7 +112,8 @@ pub const PEER_CONNECTIONS_MAX: usize = 256;
 /// Maximum unauthenticated connections on the peer port. Each buffers at most a TLS handshake and a greeting.
 pub const PEER_HANDSHAKES_MAX: usize = 128;
 
-/// Maximum concurrent handshakes from one node to the leader, so that they do not evict each other.
+/// Maximum concurrent handshakes from one node to the leader. Without this limit, a node could exceed
+/// `PEER_HANDSHAKES_MAX` on the leader, and its new handshakes would evict its earlier ones.
 pub const PEER_DIALS_MAX: usize = 16;
 
 /// Maximum bytes of forwarded calls that a follower retains per connection before it stops reading.
@@ -118,15 +122,17 @@ pub const FORWARDED_BYTES_MAX: usize = 8 << 20;
 /// Time that a follower with a known leader waits for a forwarded request's outcome to appear in its log.
 pub const RECEIPTS_WAIT_MAX_MS: u64 = 30_000;
 
-/// Maximum runtime at which an unbounded request is still resubmitted after a failover. A request that ran
-/// longer may have hung the old leader or exhausted its memory.
+/// Longest time that a request may have run on a lost leader and still be resubmitted to the new leader. The
+/// limit applies to requests whose amount of work is not bounded in advance. If such a request ran longer, it
+/// may have hung the old leader or exhausted its memory.
 pub const RESUBMITTED_RUNTIME_MAX_MS: u64 = 1_000;
 
 /// Maximum frames queued per peer connection. Further frames are dropped, and Raft retransmits them.
 pub const PEER_FRAMES_WAITING_MAX: usize = 1024;
 
-/// Maximum uncommitted rounds per executor. All pending rounds share the next sync. At the limit, new calls
-/// wait for the following sync.
+/// Maximum uncommitted rounds per executor. A round is one log entry of transaction effects. All pending
+/// rounds are made durable by the next WAL sync. At the limit, new calls miss that sync and wait for the one
+/// after it.
 pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
 
 /// Maximum size of a Kafka request, including a producer's batches for all partitions.
@@ -154,8 +160,8 @@ pub const KAFKA_RECORDS_PER_YIELD: u32 = 256;
 /// Maximum in-flight requests per Kafka connection. At the limit, the server stops reading the socket.
 pub const KAFKA_REQUESTS_MAX: usize = 64;
 
-/// Range of throttle times sent to Kafka producers. A shorter one is not worth sending, and a longer one
-/// would let the queue run empty.
+/// Range of throttle times sent to Kafka producers. A shorter pause is not worth requesting, and during a
+/// longer pause the server's queue would run empty.
 pub const KAFKA_THROTTLE_MS: std::ops::RangeInclusive<u64> = 10..=1_000;
 
 /// Soft limit on the record bytes in one Fetch response. A batch is never truncated.
@@ -178,9 +184,10 @@ pub const SHORT_CALL_MAX_MS: u64 = 10;
 /// Runtime up to which a separately executed procedure is reclassified as short.
 pub const SHORT_PROCEDURE_MAX_MS: u64 = 2;
 
-/// While a multi-partition operation's wait time is in this range, no long single-partition call may start.
-/// This prevents starvation. A longer wait is probably caused by a call that cannot be canceled, which must
-/// not stall the other partitions.
+/// While a multi-partition operation's wait time is in this range, no long single-partition call may start,
+/// so that such calls cannot starve the operation. If the wait exceeds the range, the likely cause is a call
+/// that cannot be canceled. Long calls are then allowed again, so that the stuck call does not stall the
+/// other partitions.
 pub const LONG_CALLS_HELD_MS: std::ops::Range<u64> = 250..20_000;
 
 /// Interval of an executor's background work, such as row expiry.
@@ -249,27 +256,30 @@ pub const LOOKUP_BYTES_MAX: usize = 8 << 20;
 /// already written data is not retried.
 pub const SQL_ATTEMPTS_MAX: usize = 3;
 
-/// Grace period for a statement whose client has stopped sending. The client may still be reading, but
-/// usually it has left, and other statements are waiting.
+/// Time for which a statement keeps running after its client has closed the sending side of the connection.
+/// The client may still be waiting for the result. The time is short because usually the client has
+/// disconnected, and other statements are waiting to run.
 pub const QUERY_AFTER_HANG_UP_MAX_MS: u64 = 1_000;
 
-/// Approximate number of history rows that a dashboard query snapshots at a time. A slice takes a few
-/// milliseconds and pins few pages, so calls rarely have to copy one.
+/// Approximate number of history rows that a dashboard query snapshots at a time. Scanning such a slice takes
+/// a few milliseconds and pins few pages, so calls rarely have to copy a pinned page before writing to it.
 pub const QUERY_SLICE_ROWS: u64 = 200_000;
 
-/// Time after which a query stops waiting for another query's turn to end. Queries that snapshot one
-/// partition at a time take turns to limit copy-on-write overhead.
+/// Maximum time that a query waits for its turn. Queries that snapshot one partition at a time take turns,
+/// which limits copy-on-write overhead.
 pub const QUERY_TURN_WAIT_MAX_MS: u64 = 1_000;
 
 /// Maximum age of a read snapshot that is shared by queries that tolerate stale data.
 pub const VIEW_AGE_MAX_MS: u64 = 1_000;
 
 /// Maximum rows that ad hoc SQL scans inside the partitions (1 to 2 ms). A larger query restarts on read
-/// snapshots. A write repeats its search first if concurrent changes leave more rows than this to recheck.
+/// snapshots. A write that searched a snapshot must recheck the rows that have changed since. If there are
+/// more of those than this limit, the write repeats its search first.
 pub const STATEMENT_SCAN_ROWS_MAX: usize = 20_000;
 
-/// The work, in rows, that a query without tables may do in a planning slot. A longer one restarts in the
-/// queue for table scans, so that it cannot keep other statements from being planned.
+/// Maximum work, measured in rows, that a query without tables may do while it holds one of the slots for
+/// planning statements. A query that needs more restarts in the queue for table scans, so that it cannot keep
+/// other statements from being planned.
 pub const TABLELESS_QUERY_ROWS_MAX: usize = 500_000;
 
 /// Maximum rows that an ad hoc write with a subquery scans inside its transaction. This blocks other calls
@@ -352,8 +362,9 @@ pub const AUDIT_EVENTS_WAITING_MAX: usize = 10_000;
 pub const AUDIT_DISTINCT_EVENTS_MAX: usize = 1_000;
 
 const _: () = assert!(READ_BYTES <= FRAME_BYTES_MAX);
-// A web page can make a browser send an HTTP request to any port. Read as a frame length, the request's first
-// bytes must exceed the limit. A TLS handshake starts with byte 22, and an HTTP method with a higher one.
+// A web page can make a browser send an HTTP or HTTPS request to any port. To reject such a request, its
+// first four bytes must exceed the limit when they are read as a frame length. The first byte is 22 for a TLS
+// handshake, and higher for an HTTP method.
 const _: () = assert!(FRAME_BYTES_MAX < 22 << 24 && KAFKA_FRAME_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(HTTP_BODY_BYTES_MAX <= FRAME_BYTES_MAX);
 const _: () = assert!(CONNECTION_REPLY_BYTES_MAX < FRAME_BYTES_MAX);

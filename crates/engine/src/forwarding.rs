@@ -1,8 +1,11 @@
 //! The leader's part of exactly-once forwarding.
 //!
-//! A transaction of a forwarded request writes a [`Receipt`] into its own log entry, so the follower that
-//! forwarded it can read the reply from its log if the leader is lost. Forwarded calls run only while their
-//! [`Channel`] is open, so once it is closed, a missing receipt proves that the transaction never commits.
+//! Each transaction of a forwarded request writes a [`Receipt`] with its reply into the transaction's log
+//! entry. If the leader fails, the follower that forwarded the request reads the reply from its own copy of
+//! the log.
+//!
+//! Forwarded calls run only while their [`Channel`] is open. After the channel has closed, a missing receipt
+//! therefore proves that the transaction will never commit.
 
 use crate::failure::FailedCall;
 use bytes::{Buf, BufMut};
@@ -14,7 +17,8 @@ use std::sync::{
 };
 use tollgate_cluster::consensus::LeaderEpoch;
 
-/// The step of a request that is a single call, whose receipt is therefore its complete response.
+/// The step number used when a request consists of a single call. The receipt for this step holds the
+/// complete response.
 pub const ONLY_STEP: u64 = u64::MAX;
 
 /// The reply of one committed transaction of a forwarded request.
@@ -96,7 +100,8 @@ pub struct Forwarded {
     pub channel: Arc<Channel>,
     /// Maps a call's handle to the request and step of its receipt.
     pub identify: Box<dyn Fn(i64) -> (u64, u64) + Send + Sync>,
-    /// Set for pipelined calls, which get a receipt even if they fail or change nothing. Otherwise such a
-    /// call would be resubmitted and run after later calls that did commit.
+    /// Set for pipelined calls, which get a receipt even if they fail or change nothing. Without a receipt,
+    /// the follower would resubmit such a call, and it would run out of order, after later calls that have
+    /// already committed.
     pub write_failure: Option<FailureWriter>,
 }

@@ -347,7 +347,8 @@ impl Partition {
         let (count, decision) = (results.tables(), tx.decision());
         let violation = self.store.unguard();
         match outcome {
-            // The procedure may have wrapped the error, but its caller has to learn that a retry can succeed.
+            // Report `NoSpace` even if the procedure returned a different error, so that the client knows
+            // that a retry can succeed.
             _ if matches!(violation, Some(WriteError::NoSpace)) => {}
             Ok(Ok(())) if registered.procedure.read_only && self.store.mark() != savepoint => {
                 return Err(Abort::Internal("a read-only procedure attempted a write".to_string()));
@@ -413,7 +414,8 @@ impl Partition {
         }
         self.sync_catalog();
         let savepoint = self.store.mark();
-        // Age is measured by the clock, because transaction time stays ahead after the clock was set back.
+        // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
+        // would expire rows too early.
         match by_age {
             true => self.expiry.run(&mut self.store, registry, now_us, retention),
             false => self.expiry.trim_streams(&mut self.store, retention),

@@ -325,8 +325,9 @@ fn submit_event(
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters =
         Vec::from_iter(parameters.map(|value| value.expect("the parameters were just encoded")));
-    // The clock is strictly increasing, so a simultaneous or late event needs an explicit time. A retry keeps
-    // the time of the original call.
+    // The database clock is strictly increasing, so it cannot supply the time of a simultaneous or late
+    // event. Such an event gets an explicit time parameter. A retry does not, because it keeps the time of
+    // the original call.
     let id = policy.event.id.filter(|id| !parameters[*id].is_null());
     let is_retry = id.is_some_and(|id| !ids.insert([id, policy.home()].map(|it| parameters[it].to_string())));
     let explicit_time_us = Some(database.now_us).filter(|at_us| database.next_us() != *at_us && !is_retry);

@@ -64,7 +64,8 @@ impl Permission {
             SqlRead | DefaultProc => &[DefaultProcRead],
             Operate => &[Monitor],
             Review => &[Decisions],
-            // A rule author can copy any column into a reason, so masking would be ineffective.
+            // Rule authors can copy any column into a decision's reason text, so personal data cannot be
+            // hidden from them.
             Rules => &[Decisions, Personal],
             _ => &[],
         };
@@ -144,8 +145,9 @@ pub struct Privileges {
     procedures: Vec<String>,
     readable: Vec<String>,
     writable: Vec<String>,
-    /// A cache of the serials of authorized procedures, in slots chosen by procedure ID. Names are compared
-    /// only on a procedure's first call, regardless of the number of grants.
+    /// A cache of the procedures that have passed the authorization check. The procedure ID selects a slot,
+    /// which holds that procedure's `serial`. A cache hit avoids comparing the procedure's name with every
+    /// grant.
     allowed: [AtomicU64; CALL_CACHE_SLOTS],
 }
 

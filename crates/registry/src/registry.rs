@@ -81,7 +81,8 @@ pub struct RegisteredProcedure {
     pub policy: Option<Arc<Policy>>,
     /// The policy that its compiled code evaluates.
     pub evaluated_policy: Option<Arc<Policy>>,
-    /// The columns that it must not write in plaintext. A pack's own procedures enforce this themselves.
+    /// The tokenized columns, to which this procedure must not write plaintext. `None` for a pack's
+    /// procedures, which enforce that restriction themselves.
     pub token_columns: Option<Arc<TokenColumns>>,
     origin: Origin,
     /// A nonzero number that is unique across all registries, so it also identifies the entry's catalog.
@@ -223,7 +224,8 @@ impl Registry {
     }
 
     /// Creates a registry for a server whose compiled-in schemas are disabled. The setting is persisted,
-    /// because user tables may have taken the same names by the next start.
+    /// because users may then create tables with the same names as compiled-in tables, and a later start must
+    /// detect that conflict.
     pub fn without_compiled_schemas() -> Registry {
         Registry { lacks_compiled_schemas: true, ..Registry::new() }
     }
@@ -359,7 +361,7 @@ impl Registry {
     }
 
     /// Returns the sources of the new schemas that contain seed rows. A schema is new if none of its tables
-    /// exist in `data`. A schema without tables is new if the preceding one is.
+    /// exist in `data`. A schema without tables counts as new if the schema before it is new.
     pub(crate) fn new_sources(&self, data: &Catalog) -> Vec<&ddl::Source> {
         let (mut sources, mut is_new) = (Vec::new(), false);
         for Schema { tables, source } in &self.schemas {

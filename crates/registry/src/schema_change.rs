@@ -52,7 +52,8 @@ pub struct SchemaChange {
     retained_packs: Vec<String>,
 }
 
-/// The configuration timestamp of a standalone server's schemas, which is later than any stored deployment.
+/// The `configured_us` value for a standalone server. It is later than any stored deployment, so the server's
+/// schema files count as more recent than every deployment.
 pub const CONFIGURED_AT_START: i64 = i64::MAX;
 
 /// One partition's preparation state. The lock is uncontended because steps run one at a time.
@@ -124,8 +125,8 @@ impl SchemaChange {
         Ok((change, warnings))
     }
 
-    /// Plans a deployment of only the rules. Tables are left unchanged, because rolling back to a shorter TTL
-    /// would delete rows.
+    /// Plans a deployment of only the rules, as used by a rollback. Tables are left unchanged, because the
+    /// older version of the pack may declare a shorter TTL, and applying that TTL would delete rows.
     pub fn by_rules(
         registry: &Registry,
         pack: &PackDef,
@@ -395,7 +396,8 @@ struct NewRules {
     /// The new rulesets, with their pack names.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
-    /// The replaced versions, which start the history of packs that predate deployment histories.
+    /// The pack versions that this change replaces. If a pack was deployed before deployment histories were
+    /// recorded, its replaced version becomes the first entry of its history.
     predecessors: Vec<Deployment>,
     /// The catalog that the rules were compiled against, as DDL.
     ddl: String,
@@ -448,8 +450,8 @@ impl NewRules {
     }
 }
 
-/// A task that takes the tables replaced by committed schema changes, so that its owner can free them without
-/// blocking the partitions.
+/// A task that collects the old tables that committed schema changes have replaced. The thread that submitted
+/// the task can then free them without blocking the partitions.
 #[derive(Default)]
 pub struct CollectReplaced(Vec<ReplacedTables>);
 

@@ -198,7 +198,8 @@ impl<'a> Budget<'a> {
     fn track_new(&mut self, datum: &Datum) -> Result<()> {
         let mut bytes = datum.bytes();
         if let Datum::Array(elements) = datum {
-            // Elements may share their content, which a conversion would copy for each of them.
+            // Check the array's full size even if its elements share memory, because converting the array
+            // makes a separate copy of each element.
             check_array(bytes)?;
             bytes = held_bytes(elements);
         }
@@ -212,8 +213,8 @@ impl<'a> Budget<'a> {
         datum.elements().iter().try_for_each(|element| self.track(element))
     }
 
-    /// Frees the values that nothing else refers to. The interval grows with the number of live values, so
-    /// the amortized cost is constant.
+    /// Frees the tracked values that nothing else refers to. The interval between sweeps grows with the
+    /// number of live values, so the amortized cost is constant.
     fn sweep(&mut self) {
         self.steps += self.values.len();
         let unused = self.values.extract_if(.., |(datum, _)| is_only_reference(datum));
@@ -240,7 +241,8 @@ impl<'a> Budget<'a> {
 
 fn is_only_reference(datum: &Datum) -> bool {
     match datum {
-        // The conversion returns the shared allocation, which is a second reference.
+        // Converting to `Arc` adds a reference to the same allocation, so an unshared string has a count of
+        // 2.
         Datum::Text(text) => Arc::strong_count(&Arc::<str>::from(text.clone())) == 2,
         Datum::Binary(bytes) => Arc::strong_count(bytes) == 1,
         Datum::Array(elements) => Arc::strong_count(elements) == 1,

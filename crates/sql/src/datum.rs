@@ -50,7 +50,8 @@ impl Interval {
 }
 
 impl Datum {
-    /// The longest string that is charged to each row that contains it.
+    /// The maximum size of a small string or binary value. A small value is charged to the memory budget once
+    /// per row that contains it, whereas a larger value is charged only once.
     pub(crate) const SMALL_BYTES_MAX: usize = 256;
 
     pub fn text(text: impl AsRef<str>) -> Datum {

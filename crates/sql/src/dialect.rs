@@ -1,8 +1,9 @@
 //! The sqlparser dialect: the generic grammar, with hooks that bound the parser's work.
 //!
 //! sqlparser backtracks, which takes exponential time on nested input, and its own depth limit covers only
-//! some of its recursions. It consults the dialect throughout, so the limits are enforced here, without a
-//! list of the affected constructs. The hooks unwind, because the parser would backtrack on an error.
+//! some of its recursions. The parser calls the dialect's methods throughout parsing, so enforcing the limits
+//! in these hooks covers every SQL construct. When a limit is exceeded, a hook unwinds the stack, because
+//! returning an error would only make the parser backtrack.
 
 use crate::{
     ErrorKind, PlanBudget, SqlError,
@@ -93,7 +94,8 @@ impl Dialect for BoundedDialect {
         self.is_delegating.set(true);
         let expr = parser.parse_prefix();
         self.depth.set(depth);
-        // The parser would retry `NOT` or `CASE` as a column name, and could misread the statement.
+        // If this error were returned, the parser would retry `NOT` or `CASE` as a column name and could
+        // misread the statement.
         if matches!(expr, Err(ParserError::RecursionLimitExceeded)) {
             interrupt(too_deep());
         }

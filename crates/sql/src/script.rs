@@ -77,7 +77,8 @@ impl Script {
             ));
         }
         if Lexer::new(text).find(|token| !token.is(";")).is_some_and(|first| first.starts_ddl()) {
-            // The caller goes on to parse the DDL, whose syntax tree has small nodes.
+            // Reserve memory for the DDL syntax tree, which the caller builds next. Its nodes are small, so
+            // the estimate is based on the token count.
             return budget.hold(Lexer::new(text).count() * 2 * size_of::<TokenWithSpan>()).map(|()| None);
         }
         let bytes = syntax_bytes(text);
@@ -191,7 +192,7 @@ fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
             return Err(SqlError::new(ErrorKind::Limit, message).at(*span));
         }
     }
-    // A parenthesized query takes the most frames.
+    // Count each level of parentheses twice, because a parenthesized query uses the most stack frames.
     Ok(words + 2 * deepest)
 }
 

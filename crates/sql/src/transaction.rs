@@ -139,8 +139,8 @@ impl Transaction {
 
 /// Returns the statement's `Change` if it is a full scan that evaluates each row independently.
 ///
-/// Subqueries rule out a prescan because they depend on other rows. Views do too, because they have no pages
-/// to compare.
+/// A statement with a subquery that reads a table cannot be prescanned, because its matches depend on other
+/// rows. A statement on a view cannot be prescanned either, because views have no pages to check for changes.
 fn prescannable_change(write: &Write) -> Option<&Change> {
     let Action::Change(change) = &write.action else { return None };
     let mut scans = 0;

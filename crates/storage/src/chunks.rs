@@ -41,7 +41,8 @@ pub(crate) struct ChunkId(pub(crate) u64);
 /// The null chunk ID. Its size class does not exist.
 pub(crate) const NO_CHUNK: ChunkId = ChunkId((1 << ID_BITS) - 1);
 
-/// Addresses 512 GiB per class. An exhausted class borrows from the others.
+/// Number of page bits in a chunk ID, enough to address 512 GiB per size class. When a class runs out of
+/// addresses, chunks are allocated from the other classes.
 const PAGE_BITS: u32 = ID_BITS - 3 - POSITION_BITS;
 const POSITION_BITS: u32 = 9;
 const PAGES_MAX: u32 = 1 << PAGE_BITS;
@@ -58,7 +59,7 @@ impl Id for ChunkId {
     }
 }
 
-/// Number of rows within which most history scans end.
+/// Length of a short history scan. Most scans read no more rows than this.
 pub(crate) const FEW_ROWS: usize = 4;
 
 /// Maximum number of cache lines to prefetch before a chunk's row count is known.
@@ -100,8 +101,8 @@ pub(crate) struct ChunkPages {
     pub(crate) layout_version: LayoutVersion,
 }
 
-/// A version of the chunk layout. Two versions are equal if rows were only inserted or expired between them,
-/// and none moved to another chunk.
+/// A version of the chunk layout. It stays the same as long as rows are only inserted or expired and no row
+/// moves to another chunk.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LayoutVersion(Arc<()>);
 

@@ -33,7 +33,7 @@ pub(crate) struct CowPages<P> {
     directories: Vec<Pointer<Directory<P>>>,
     /// The number of directories dropped from the front.
     dropped: usize,
-    /// The number of pages, cached because measuring memory blocks calls.
+    /// The number of pages. It is cached because procedure calls wait while memory usage is measured.
     count: usize,
     /// The current epoch, which is never 0. It is atomic so that several threads can read a snapshot. Only
     /// taking a snapshot and [`CowPages::share`] advance it.
@@ -137,8 +137,8 @@ impl<T> Pointer<T> {
         Arc::ptr_eq(&self.target, &other.target)
     }
 
-    /// Returns an unowned pointer to the same target. The caller must ensure that `self` is not owned in the
-    /// current epoch either.
+    /// Returns a second pointer to the same target, not marked as unique. The caller must ensure that
+    /// `self.owned_in` is not the current epoch, because `self` is no longer unique either.
     fn share(&self) -> Pointer<T> {
         Pointer { target: self.target.clone(), owned_in: 0 }
     }
@@ -175,7 +175,7 @@ impl<P> CowPages<P> {
     }
 
     fn share_directories(&self, directories: Range<usize>, count: usize) -> CowPages<P> {
-        // The snapshot also starts in the new epoch, in which none of its pointers is owned.
+        // The snapshot also starts in the new epoch, in which none of its pointers is marked as unique.
         let epoch = AtomicU64::new(self.epoch.fetch_add(1, Ordering::Relaxed) + 1);
         let dropped = self.dropped + directories.start;
         let directories = self.directories[directories].iter().map(Pointer::share).collect();

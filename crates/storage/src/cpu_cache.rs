@@ -36,7 +36,8 @@ pub(crate) fn prefetch_lines(bytes: Range<*const u8>) {
     for_each_line(bytes, prefetch_line);
 }
 
-/// Prefetches an address range into the L2 cache. The history windows of a batch would overflow L1.
+/// Prefetches an address range into the L2 cache. This is used for long history scans, because the rows for a
+/// whole batch of keys do not fit in L1.
 #[inline(always)]
 pub(crate) fn prefetch_many_lines(bytes: Range<*const u8>) {
     for_each_line(bytes, prefetch::<L2_CACHE>);

@@ -70,7 +70,7 @@ impl EntrySet {
     /// Estimates memory usage: a pointer and length per entry in nodes that are two-thirds full, plus the
     /// rounded-up entry bytes.
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        // Measuring memory blocks calls, so extrapolate from a sample at both ends.
+        // Procedure calls wait while memory usage is measured, so sample only the first and last entries.
         const SAMPLE: usize = 128;
         let sample = self.iter().take(SAMPLE).chain(self.iter().rev().take(SAMPLE));
         let bytes: usize = sample.map(|entry| 24 + entry.len().next_multiple_of(16)).sum();

@@ -29,7 +29,8 @@ impl ExpressionKey {
     /// NULL.
     pub(crate) fn key_of(&self, row: RowRef<'_>) -> Option<Vec<u8>> {
         let column = |column: usize| value_at(row, self.columns[column].0, self.columns[column].1);
-        // Keys must never change, or rows that are already stored could become duplicates.
+        // Use the legacy semantics: if a new version computed keys differently, rows that are already stored
+        // could become duplicates.
         let context = RowContext { column: &column, semantics: Semantics::Legacy };
         if self.expressions.filter.as_ref().is_some_and(|filter| filter.holds(&context) != Ok(Some(true))) {
             return None;

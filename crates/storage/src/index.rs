@@ -119,7 +119,8 @@ impl Index {
         let is_time = |column: Option<&KeyColumn>| column.is_some_and(|it| it.column_type == Type::Timestamp);
         let entries = match width {
             _ if is_clustering => Entries::Clustering,
-            // Timestamps arrive in order but rarely repeat, so all entries share one finger.
+            // Timestamps arrive in order but rarely repeat, so cache a single most recently used leaf (a
+            // finger) instead of one per timestamp.
             Some(width) if width <= ENTRY_MAX && is_time(entry_columns.first()) => {
                 Entries::Fixed(Leaves::new(width, 0))
             }
@@ -311,7 +312,8 @@ impl Index {
                 for mut entry in
                     rows.filter_map(|(id, row)| variable_entry(expressions, columns, lookup, row, id))
                 {
-                    // All history rows have ID 0. Alter the ID so that `has_duplicates` sees both entries.
+                    // All history rows have ID 0, so rows with the same key produce identical entries. Alter
+                    // the ID so that the set keeps both and `has_duplicates` finds them.
                     if expressions.is_some() && set.contains(&entry) {
                         *entry.last_mut().expect("an entry ends with a row ID") ^= 1;
                     }

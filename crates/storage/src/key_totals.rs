@@ -48,7 +48,8 @@ impl Point {
     }
 }
 
-/// Adds a row to the step for its timestamp. Rows must arrive in ascending time order.
+/// Adds a row to the last of `steps`, each of which holds the totals of the rows with one timestamp. Starts a
+/// new step if the timestamp is new. Rows must arrive in ascending time order.
 fn count_by_time(steps: &mut Vec<Point>, measure: &Measure, time_us: i64, row: RowRef<'_>) {
     if steps.last().is_none_or(|step| step.time_us < time_us) {
         steps.push(Point::zero(measure, time_us));

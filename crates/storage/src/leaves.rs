@@ -1,7 +1,7 @@
 //! An ordered set of fixed-width index entries, stored in 4 KiB leaves under a directory of lower bounds.
 //!
 //! The set is optimized for entries that arrive in ascending order for each value of the first column, such
-//! as the taps of one station. For such inserts, a full leaf is split at the insertion point instead of in
+//! as the events of one key. For such inserts, a full leaf is split at the insertion point instead of in
 //! the middle. A *finger* caches the most recently used leaf for each value of the first column.
 
 use crate::cpu_cache::{LINE, prefetch_line};
@@ -116,7 +116,8 @@ impl Leaf {
 
     /// Appends a packed entry if it definitely belongs at the end and all 16 bytes fit.
     ///
-    /// Stale bytes after the last entry can only make that entry look larger, so the check is conservative.
+    /// The last entry is read as 16 bytes, which may include stale bytes after it. These can only make it
+    /// look larger, so an entry is never appended out of order.
     #[inline]
     fn append(&mut self, entry: u128, width: usize) -> Option<()> {
         let number = |bytes: &[u8]| bytes.first_chunk().copied().map(u128::from_be_bytes);

@@ -14,8 +14,8 @@ pub(crate) struct PackedLayout {
     parts: Vec<Part>,
     /// The bit position of the row ID, if entries end with one.
     id_shift: Option<u32>,
-    /// The packed entry whose columns are all zero. Adding it flips each sign bit, as the key encoding
-    /// requires.
+    /// The packed form of an entry whose column values are all 0, in which only the sign bit of each column
+    /// is set. Adding the signed values to it flips their sign bits, as the key encoding requires.
     zeros: u128,
 }
 

@@ -91,7 +91,7 @@ impl<'a> RowPrefetch<'a> {
     /// Prefetches the rows of all keys in the batch.
     pub fn run(self) {
         let RowPrefetch { mut rows, mut histories } = self;
-        // Match by tag only, because comparing keys would stall on the row.
+        // Match by hash tag only, because comparing keys would have to wait for the row to load from memory.
         let find =
             |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
         histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag as u32));

@@ -270,7 +270,8 @@ impl Preparation {
         copied.inspect_err(|error| self.failure = Some(*error))
     }
 
-    /// Returns whether the change starts from `catalog`. Compares pointers first, because this blocks calls.
+    /// Returns whether the change starts from `catalog`. Compares pointers first for speed, because procedure
+    /// calls wait while this runs.
     fn is_based_on(&self, catalog: &Arc<Catalog>) -> bool {
         Arc::ptr_eq(&self.before, catalog) || self.before == *catalog
     }
@@ -318,7 +319,8 @@ fn needs_rewrite(old: &TableDef, new: &TableDef) -> bool {
     match rows_migration(Some(old), new) {
         RowsMigration::Empty => false,
         RowsMigration::Keep => !new.is_stream() && has_new_indexes(old, new),
-        // The excluded changes are rejected later, except for repartitioning an empty table.
+        // Changes to a stream's columns or to the partitioning column need no preparation. The catalog change
+        // rejects them, except that an empty table can be repartitioned.
         RowsMigration::Rewrite => !old.is_stream() && !new.is_stream() && has_same_partition_column(old, new),
     }
 }
@@ -353,8 +355,9 @@ impl PreparedTable {
         PreparedTable { id, last_snapshot: None, table, id_map: None, views: Vec::new(), is_ahead: false }
     }
 
-    /// Returns whether the IDs of written rows are enough to catch up. They are not for views with SUM: a sum
-    /// may overflow temporarily, and checking the final result requires all old and new rows.
+    /// Returns whether the prepared table can be brought up to date from the IDs of the written rows alone.
+    /// This is not possible if a view has a SUM: the sum may overflow temporarily, and checking the final
+    /// result requires the old and new version of each changed row.
     fn supports_tracking(&self) -> bool {
         self.id_map.is_some() && !self.views.iter().any(|(_, view)| view.has_sums())
     }
@@ -400,7 +403,8 @@ impl PreparedTable {
     ) -> Result<usize, CatalogChangeError> {
         let mut differences = now.differences(last_snapshot);
         if self.is_ahead {
-            // A tail that matches the snapshot may still differ from the newer tail that was copied.
+            // Some rows were copied after the snapshot was taken. A live tail that matches the snapshot may
+            // therefore still differ from the tail in the prepared table.
             differences.iter_mut().for_each(|difference| difference.has_same_tail = false);
         }
         self.indexes().for_each(Index::begin_batch);

@@ -1,9 +1,10 @@
 //! Sliced scans, which read a large history table on another thread, one partial snapshot at a time.
 //!
-//! Only writes to the current slice copy pages. With a snapshot of the whole table, nearly every write would.
+//! A write has to copy a page only if the page is in the current slice. If the snapshot covered the whole
+//! table, nearly every write would copy a page.
 //!
-//! A scan visits every row that existed at its start exactly once, unless the row expires. It may also visit
-//! newer rows. It cannot continue after a row has been deleted or moved.
+//! A scan visits each row that existed at its start exactly once, unless the row expires. The scan may also
+//! visit newer rows. It cannot continue after a row has been deleted or moved.
 
 use crate::{
     PageVisitor, ReadSnapshot, Store, TablePages,

@@ -76,7 +76,8 @@ impl StreamSlice {
 #[derive(Debug)]
 pub(crate) struct StreamRows {
     chunks: CowPages<Chunk>,
-    /// The chunk on page 0. It advances with trimming, so page numbers do not limit a stream's lifetime.
+    /// The number of the chunk stored as page 0. It advances as the stream is trimmed, so that a long-lived
+    /// stream does not run out of 32-bit page numbers.
     base_chunk: u64,
     fixed_width: usize,
     /// The first offset that readers see.

@@ -56,8 +56,8 @@ impl<'a> Timeline<'a> {
                 .is_some_and(|key| self.locals(&key).any(|local| local.table.totals.contains(local, measure)))
     }
 
-    /// Returns how many rows must lie between the first and last edge for some partition to cache their
-    /// totals, or `None` if that exceeds `rows_max`.
+    /// Returns the number of rows that the key needs between the first and last window edge before at least
+    /// one partition caches its totals. Returns `None` if that number exceeds `rows_max`.
     #[inline]
     pub fn rows_for_totals(&self, measure: &Measure, rows_max: usize) -> Option<usize> {
         let temporary_rows_min = SCAN_ROWS_MAX + self.stores.len();
@@ -69,9 +69,9 @@ impl<'a> Timeline<'a> {
         Some(self.stores.len() * measure.rows_min(key_bytes)).filter(|rows| *rows <= rows_max)
     }
 
-    /// Returns [`Measure::width`] running totals for each timestamp in `edges_us`. Only the wrapping
-    /// difference between two edges is meaningful. Partitions with enough rows cache the totals for later
-    /// calls.
+    /// Returns [`Measure::width`] running totals for each timestamp in `edges_us`. A running total is not
+    /// meaningful by itself: to get the total of a window, subtract the values at its two edges with wrapping
+    /// arithmetic. Partitions with enough rows cache the totals for later calls.
     ///
     /// # Panics
     ///

@@ -26,12 +26,13 @@ use tollgate_schema::row::RowRef;
 const ROW_BYTES_MAX: usize = 8;
 /// Maximum number of cached measures per table. The least recently used measure is evicted first.
 const MEASURES_MAX: usize = 32;
-/// A measure is evicted after this many writes without a read, plus one write per cached byte. By then,
-/// maintaining it has cost about as much as recomputing it.
+/// A measure is evicted when the number of writes since its last read reaches this constant plus the
+/// measure's size in bytes. By then, maintaining it has cost about as much as recomputing it.
 const IDLE_CHANGES: usize = 4096;
 /// Maximum number of temporary keys per measure. They are all evicted at once, which blocks calls.
 const TEMPORARY_KEYS_MAX: usize = 1024;
-/// Number of writes per temporary key between evictions. This amortizes the cost of recomputing totals.
+/// Temporary keys are evicted after this many writes multiplied by the number of such keys. This amortizes
+/// the cost of recomputing their totals.
 const TEMPORARY_KEY_CHANGES: usize = 2048;
 
 /// A pure function that computes a row's contribution to a set of totals.

@@ -27,8 +27,9 @@ pub(crate) struct ViewPlan {
     /// The source columns, excluding computed values.
     columns: Vec<KeyColumn>,
     computed: Vec<Computed>,
-    /// `Legacy` for a view over a stream. Its groups are stored in snapshots and deleted by key in the log,
-    /// so every version must assign a row to the same group. Other views are recomputed during recovery.
+    /// The rules for evaluating expressions. A view over a stream uses `Legacy`: its groups are stored in
+    /// snapshots and the log refers to them by key, so every server version must assign a row to the same
+    /// group. Other views are recomputed during recovery.
     semantics: Semantics,
     filter: Vec<Condition>,
     groups: Vec<Group>,
@@ -144,7 +145,8 @@ impl ViewPlan {
         if self.computed.is_empty() {
             return Ok(self.admits(row).then_some(row));
         }
-        // An earlier version may have stored a row that fails only under the current rules.
+        // Fall back to the legacy semantics, because an earlier server version may have stored a row whose
+        // expressions fail only under the current semantics.
         let is_admitted = self
             .evaluate(row, buffer, self.semantics)
             .or_else(|error| self.evaluate(row, buffer, Semantics::Legacy).map_err(|_| error))?;

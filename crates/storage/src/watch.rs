@@ -38,7 +38,8 @@ impl Store {
         let count = rows.len().saturating_add(counts.unlisted);
         let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
         let all = &self.table(table).rows().rows;
-        // Drain the listed rows first. Otherwise the list would keep growing until all pages are processed.
+        // Move on to uncopied pages only once the queue of written rows is empty. Otherwise the queue would
+        // keep growing until all pages are copied.
         while let Some(page) = unlisted_page.filter(|_| listed == 0 && rows.len() < count) {
             unlisted_page = all.pages.pages_from(page).next().map(|(page, on_page)| {
                 rows.extend(on_page.map(|(id, _)| WrittenRow { id, has_new_tail: true }));

@@ -234,8 +234,8 @@ impl Store {
         Effect::Trim { table: stream, first_offset }.push(&mut self.effects);
     }
 
-    /// Asserts that `row` matches the table's layout. Otherwise the error would surface much later, on a
-    /// read.
+    /// Asserts that `row` matches the table's layout. Without this check, a malformed row would not be
+    /// noticed until it is read.
     #[inline]
     fn assert_image(&self, table: TableId, row: RowRef<'_>) {
         let layout = &self.shapes[usize::from(table)].layout;

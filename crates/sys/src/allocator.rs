@@ -107,7 +107,8 @@ unsafe impl GlobalAlloc for Allocator {
 }
 
 /// Makes mimalloc retain freed memory for ten minutes, unless `MIMALLOC_PURGE_DELAY` overrides the default.
-/// Purging splits transparent huge pages, and every snapshot would fault its page copies in again.
+/// Returning memory to the operating system splits transparent huge pages. With a short delay, the pages
+/// copied during each snapshot would also need fresh memory, which causes page faults.
 pub fn retain_freed_memory() {
     /// `mi_option_purge_delay` in mimalloc 3; the bindings have no constant for it.
     const PURGE_DELAY: libmimalloc_sys::mi_option_t = 15;
@@ -134,7 +135,7 @@ pub fn purge() {
 /// the purge delay expires.
 pub fn prefault(bytes: u64) {
     const BLOCK_BYTES: usize = 1 << 20;
-    // A purge that is already scheduled would release these pages early.
+    // Purge now. Otherwise a purge that is already scheduled could release the prefaulted pages early.
     purge();
     let blocks: Vec<_> = (0..bytes).step_by(BLOCK_BYTES).map(|_| vec![1_u8; BLOCK_BYTES]).collect();
     std::hint::black_box(blocks);

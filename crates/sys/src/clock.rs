@@ -14,7 +14,7 @@ const NO_LIMIT: i64 = i64::MAX;
 /// See [`limit_offset`].
 static OFFSET_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 
-/// The offset of the server's [clock guard](crate::clock_guard). Other programs have none.
+/// The offset of the server's [clock guard](crate::clock_guard), or `NO_LIMIT` in programs without a guard.
 static GUARD_OFFSET_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 
 /// Returns microseconds since 1970-01-01 UTC. In a server this time does not follow jumps of the system
@@ -44,12 +44,14 @@ pub fn set_guard_offset(offset_us: i64) {
     GUARD_OFFSET_US.store(offset_us, Relaxed);
 }
 
-/// Uses the boot clock, which is the same for all processes and keeps counting during a suspend.
+/// Reads the system clock and the monotonic clock. The monotonic clock is `CLOCK_BOOTTIME`, which is the same
+/// for all processes and keeps counting during a suspend.
 fn reading() -> Reading {
     Reading { system_us: system_us(), monotonic_us: read(libc::CLOCK_BOOTTIME).as_micros() as i64 }
 }
 
-/// Reads both clocks. Retries if the thread was descheduled in between, which would look like a clock jump.
+/// Reads the system clock and the monotonic clock. Retries if the thread was descheduled between the reads,
+/// because the delay would look like a clock jump.
 pub fn exact_reading() -> Reading {
     loop {
         let (before, now) = (reading(), reading());

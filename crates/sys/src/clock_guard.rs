@@ -10,8 +10,8 @@ const TOLERANCE_US: i64 = SECOND_US;
 /// A step of up to this size, such as an NTP correction, is accepted once it has lasted [`SETTLE_US`].
 const CORRECTION_MAX_US: i64 = 300 * SECOND_US;
 const SETTLE_US: i64 = 60 * SECOND_US;
-/// Longest gap across a reboot that counts as downtime. A longer one is treated as a clock jump, because no
-/// monotonic clock spans a reboot.
+/// Longest time gap across a reboot that is accepted as downtime. The monotonic clock restarts at boot and
+/// cannot confirm the gap, so a longer gap is treated as a jump of the system clock.
 const DOWNTIME_MAX_US: i64 = 14 * 86_400 * SECOND_US;
 
 /// Both clocks at one instant, in microseconds.
@@ -28,7 +28,7 @@ impl Reading {
         self.system_us.saturating_sub(self.monotonic_us)
     }
 
-    /// Returns the system time, unless it has jumped away from a guard's offset.
+    /// Returns the system time, or `None` if it differs too much from the monotonic time plus `offset_us`.
     pub fn trusted_us(self, offset_us: i64) -> Option<i64> {
         (self.offset_us().abs_diff(offset_us) <= TOLERANCE_US as u64).then_some(self.system_us)
     }
@@ -48,7 +48,7 @@ pub struct ClockGuard {
     pub jump_us: i64,
     /// Node time at the last observation.
     pub observed_us: i64,
-    /// Monotonic time at which the jump got its current size.
+    /// Monotonic time at which `jump_us` last changed.
     jumped_at_us: i64,
     /// Whether node time resumed from the last known time after a reboot, and so lags by the unknown
     /// downtime.

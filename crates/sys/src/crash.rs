@@ -48,8 +48,8 @@ pub fn notify() {
     }
 }
 
-/// Checks the other end of a registered socket without blocking. Returns `None` while it is connected and
-/// silent, and otherwise whether the process crashed.
+/// Checks, without blocking, whether the process at the other end of `socket` has crashed. That process must
+/// have registered its end. Returns `None` while the connection is open and no data has arrived.
 pub fn has_crashed(socket: &std::net::TcpStream) -> Option<bool> {
     let mut byte = [0];
     match socket.peek(&mut byte) {
@@ -74,7 +74,8 @@ extern "C" fn handle(signal: c_int, info: *mut libc::siginfo_t, _context: *mut c
     // SAFETY: the kernel passes a valid `info`, and `sigaction` and `raise` are async-signal-safe.
     unsafe {
         if matches!(signal, libc::SIGSEGV | libc::SIGBUS) && (*info).si_code > 0 {
-            // The instruction faults again, and the standard library's handler reports a stack overflow.
+            // Restore the previous handlers and return. The instruction then faults again, which lets the
+            // standard library's handler report a stack overflow.
             for (signal, previous) in PREVIOUS_ACTIONS.get().into_iter().flatten() {
                 libc::sigaction(*signal, previous, std::ptr::null_mut());
             }

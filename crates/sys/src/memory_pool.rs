@@ -198,7 +198,8 @@ impl Reservation {
                 let released = account.released.notified();
                 let Err(OutOfMemory::Busy { .. }) = self.acquire(bytes) else { return };
                 released.await;
-                // Every finished request releases memory; thousands of waiters must not wake up for each.
+                // Every finished request releases memory. Sleep so that thousands of waiters do not all retry
+                // after each release.
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };

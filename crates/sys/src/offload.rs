@@ -2,8 +2,8 @@
 //!
 //! A task wrapped in [`task`] normally runs on the network thread. While it awaits [`run`], the whole task is
 //! polled on a worker thread instead. Unlike a closure for `spawn_blocking`, offloaded code can therefore
-//! borrow and await. It occupies a worker only while it computes, takes turns with other requests at every
-//! await that suspends it, and stops there when it is dropped.
+//! borrow and await. The code occupies a worker only while it computes: whenever it is suspended at an await,
+//! the worker is free for other requests. Dropping the task cancels the code at its next suspension.
 
 use std::{
     cell::Cell,
@@ -109,7 +109,8 @@ pub fn when<F: Future>(is_expensive: bool, work: F) -> impl Future<Output = F::O
     whenever(move || is_expensive, work)
 }
 
-/// Like [`when`], for work whose cost is not known in advance: `is_expensive` is called each time it resumes.
+/// Like [`when`], for work whose cost is not known in advance: `is_expensive` is called each time `work` is
+/// polled.
 pub async fn whenever<F: Future>(is_expensive: impl Fn() -> bool, work: F) -> F::Output {
     let mut work = pin!(work);
     let output = poll_fn(|context| {

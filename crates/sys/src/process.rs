@@ -86,7 +86,8 @@ fn field_bytes(text: &str, name: &str) -> u64 {
     kib.unwrap_or(0) * 1024
 }
 
-/// Identifies the origin of the boot clock, if the system reports it.
+/// Returns an ID of the current boot and time namespace, if the system reports one. Boot clock readings are
+/// comparable only if they were taken under the same ID.
 pub fn boot_id() -> Option<String> {
     let namespace = fs::read_to_string("/proc/self/timens_offsets").unwrap_or_default();
     Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()? + &namespace)

@@ -26,7 +26,8 @@ pub struct Usage {
 
 impl Usage {
     /// Returns the memory that counts against the limit: resident memory minus freed memory that is still
-    /// resident. The deduction is capped, because fragmentation may prevent new data from reusing it.
+    /// resident. The deduction is capped, because fragmentation may prevent new data from reusing the freed
+    /// memory.
     pub fn used_bytes(self, configured: u64) -> u64 {
         let limit = memory_max(self, configured);
         let freed = self.anonymous_bytes.min(self.peak_bytes).saturating_sub(self.live_bytes);
@@ -60,7 +61,7 @@ pub fn disk_free_bytes(path: &Path) -> u64 {
     if result == 0 { stats.f_bavail.saturating_mul(stats.f_frsize) } else { u64::MAX }
 }
 
-/// Returns the memory limit: `configured`, or 80% of the machine's memory if that is 0.
+/// Returns the memory limit: `configured`, or 80% of the machine's memory if `configured` is 0.
 pub fn memory_max(usage: Usage, configured: u64) -> u64 {
     if configured == 0 { usage.machine_bytes / 5 * 4 } else { configured }
 }
@@ -72,8 +73,9 @@ pub fn prefault_bytes_max(usage: Usage, configured: u64) -> u64 {
 
 /// Hysteresis for a node at its memory limit.
 ///
-/// Rejecting writes frees their buffers, so the node would accept writes again and immediately exceed the
-/// limit. The buffers therefore count as used for a while, unless the tables shrink.
+/// When a node starts rejecting writes, their buffers are freed and memory usage drops. If the node then
+/// accepted writes again, it would immediately exceed the limit. The freed buffers therefore count as used
+/// for a while, unless the tables shrink.
 #[derive(Default)]
 pub struct WriteBuffers {
     checks: u32,

@@ -43,7 +43,8 @@ const CORE: &[&str] = &[
     "schema/src/",
 ];
 
-/// Stream readers wait for a high watermark with Tokio's `Notify`, which is only a lock and a list of wakers.
+/// Core files that may use Tokio. Stream readers wait for a high watermark with Tokio's `Notify`, which
+/// performs no IO: it is only a lock and a list of wakers.
 const CORE_EXCEPTIONS: &[&str] = &["crates/engine/src/high_watermarks.rs"];
 
 /// Crates that are not linked into the server.
@@ -62,7 +63,8 @@ fn is_server(source: &Source) -> bool {
     source.crate_directory().is_some() && !source.is_under(DEVELOPMENT_CRATES)
 }
 
-/// A moved file would otherwise drop out of its check unnoticed.
+/// The checks select files by path. Without this test, a file that was moved would silently stop being
+/// checked.
 #[test]
 fn listed_paths_exist() {
     let sources = sources();
@@ -174,7 +176,8 @@ fn the_core_has_no_clock_disk_network_or_thread() {
     assert!(sources.iter().filter(|s| is_core(s)).count() > 10, "the deterministic core was not found");
 }
 
-/// A single reader prevents inconsistent measurements of the same statistic.
+/// Reading each statistic in only one place prevents different parts of the server from measuring it
+/// differently.
 #[test]
 fn only_one_module_reads_procfs() {
     let sources = sources();

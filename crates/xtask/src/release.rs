@@ -20,11 +20,13 @@ use std::{
 /// The training demos: taps at a high rate, taps at the default rate, and payments.
 const TRAINING: [&str; 3] = ["--rate 100000 --seconds 15", "--seconds 3", "payments --rate 5000 --seconds 8"];
 
-/// Commands that run repeatedly during `ANALYSES_DEMO`. Code missing from the profile is optimized for size.
+/// Commands that run repeatedly during `ANALYSES_DEMO`, so that their code appears in the profile. The
+/// compiler optimizes code that is missing from the profile for size instead of speed.
 const ANALYSES: [&str; 2] = ["rules backtest payments-pack", "rules report payments_pack"];
 const ANALYSES_DEMO: &str = "payments --rate 500 --seconds 15";
 
-/// The demos have neither many rules nor sums over sliding windows, so `bench` runs these in process.
+/// `bench` commands that add large policies and sums over sliding windows to the profile, because the demos
+/// exercise neither.
 const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events 10000"];
 
 pub(crate) fn run(steps: &mut Steps<'_>) {

@@ -25,7 +25,7 @@ impl Workspace {
         let above = |path: &Path, levels| {
             path.ancestors().nth(levels).expect("the path has that many levels").to_path_buf()
         };
-        // TARGET/PROFILE/xtask, and ROOT/crates/xtask.
+        // This program is at TARGET/PROFILE/xtask, and its manifest directory is ROOT/crates/xtask.
         Workspace { root: above(&manifest, 2), target: above(&program, 2) }
     }
 

@@ -30,7 +30,7 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
 }
 
-/// Unpacks the Debian package instead of installing it, which would start a server.
+/// Unpacks the Debian package, because installing it would start a Prometheus server.
 fn install_prometheus(workspace: &Workspace) -> Result<()> {
     let directory = workspace.tools().join("prometheus");
     install_once(&directory, "prometheus", || {

@@ -84,7 +84,8 @@ fn commit(tx: &mut Tx<'_>, call: ExportCommit) -> Result<(), Abort> {
     commit_position(tx, &call.export, &call.stream, call.next_offset)
 }
 
-/// Stores the claim in the positions table, under a name that is not a valid export name.
+/// Implements `ExportClaim`. The claim is stored in the table of export positions, under a name that no real
+/// export can have.
 fn claim(tx: &mut Tx<'_>, call: ExportClaim) -> Result<FileClaim, Abort> {
     let ExportClaim { export, stream, requested } = call;
     let name = format!("{export}/claim");

@@ -32,8 +32,9 @@ system_call! {
 }
 
 system_call! {
-    /// Removes a topic if it exists. If `tombstone` is set, a row with that name remains until the topic's
-    /// data is deleted. Its `configs` column holds the original topic name.
+    /// Removes a topic if it exists. If `tombstone` is set, a placeholder row is stored under the name
+    /// `tombstone` until the topic's data is deleted. The row's `configs` column holds the original topic
+    /// name.
     TopicRemove("@TopicRemove") -> () {
         name: String,
         tombstone: Option<String>,
@@ -65,7 +66,7 @@ system_call! {
 pub(super) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system(create),
-        // A shorter retention frees space.
+        // Allow changes on a full node, because shortening a topic's retention frees space.
         Procedure::system(change).freeing_space(),
         Procedure::system(remove).freeing_space(),
         Procedure::system(list).read_only(),

@@ -115,8 +115,8 @@ fn diff_statement(
     })
 }
 
-/// Compares two table definitions. `normalize` removes the properties that the statement does not specify
-/// from the existing one.
+/// Compares a declared table with the existing table of the same name. `normalize` is applied to the existing
+/// table, and removes the properties that the statement does not specify.
 fn diff_table(
     catalog: &Catalog,
     name: &Name,
@@ -174,7 +174,8 @@ fn diff_stream(
     create: &CreateStream,
 ) -> Result<Option<String>, DdlError> {
     let (declared, topic) = builder.stream(create)?;
-    // CREATE STREAM may leave its topic to CREATE TOPIC.
+    // If the statement has no topic, ignore the existing stream's topic, which may have been declared by a
+    // separate CREATE TOPIC.
     let kind = |existing: &TableDef| {
         if create.topic.is_some() { existing.kind.clone() } else { declared.kind.clone() }
     };

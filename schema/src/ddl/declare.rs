@@ -213,7 +213,7 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
     let has = |columns: &[Column], name: &Name| columns.iter().any(|column| column.name.text == name.text);
     let mut others: Vec<Column> =
         old.columns.into_iter().filter(|column| !has(&new.columns, &column.name)).collect();
-    // Preserve their storage order.
+    // Preserve the storage order of the existing columns that the declaration omits.
     others.sort_by_key(|column| column.added);
     for mut column in others {
         last = last.saturating_add(1);

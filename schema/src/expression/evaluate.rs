@@ -38,8 +38,9 @@ impl std::fmt::Debug for RowContext<'_> {
 pub enum Semantics {
     /// The same rules that SQL queries use.
     Query,
-    /// The rules of earlier versions, needed to recover the rows that they accepted. A FLOAT is compared
-    /// exactly with other numbers, and strings are parsed only in VoltDB's formats.
+    /// The rules of earlier server versions, needed to recover the rows that those versions accepted. A FLOAT
+    /// is compared with another number without first converting that number to FLOAT, and strings are parsed
+    /// only in VoltDB's formats.
     Legacy,
 }
 

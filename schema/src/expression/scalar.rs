@@ -56,8 +56,8 @@ pub fn abs(number: &Value) -> Result<Value, ArithmeticError> {
     )
 }
 
-/// Implements `SUBSTRING`. Characters are numbered from 1, and earlier positions count toward the length.
-/// A negative length selects nothing.
+/// Implements `SUBSTRING`. Characters are numbered from 1. If `from` is less than 1, the positions before the
+/// first character still count toward `length`. A negative length selects nothing.
 pub fn substring(text: &str, from: i64, length: Option<i64>) -> &str {
     let byte_at = |position: i64| match usize::try_from(position.saturating_sub(1)).unwrap_or(0) {
         index if index >= text.len() => text.len(),

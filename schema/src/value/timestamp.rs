@@ -138,7 +138,8 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
     if !(1..=YEAR_DIGITS_MAX).contains(&year_digits) || (!negative && year_digits <= 4) {
         return None;
     }
-    // Parse the rest in the equivalent year of the current era.
+    // The calendar repeats every 400 years. Parse the text with the equivalent year between 2000 and 2399,
+    // then shift the result by whole 400-year eras.
     let year: i64 = digits[..year_digits].parse().ok()?;
     let year = if negative { -year } else { year };
     const YEARS_PER_ERA: i64 = 400;

@@ -21,14 +21,16 @@ type Line = Vec<String>;
 /// The columns to select. Only these must be valid UTF-8.
 pub(super) enum Columns {
     First,
-    /// Exactly two columns. With more, guessing could mistake an amount for a label.
+    /// Exactly two columns: ID and label. Files with more columns are rejected, because guessing the label
+    /// column could select an amount instead.
     IdAndLabel,
     /// Columns selected by their names in the header.
     Headings(Vec<String>),
 }
 
 impl Columns {
-    /// Returns the first separator in the file, unless only another one yields the requested column names.
+    /// Returns the first separator that appears in the file. If that separator does not split the header into
+    /// the requested column names but another supported separator does, returns the other separator.
     fn separator(&self, beginning: &[u8]) -> u8 {
         let first = first_separator(beginning);
         let fits = |separator: &u8| {
@@ -126,7 +128,8 @@ fn read(
     Ok(has_footer)
 }
 
-/// Rejects values that look like amounts. A single digit is allowed because public datasets use 0 and 1.
+/// Rejects labels that look like amounts. A single digit is allowed, because public datasets use 0 and 1 as
+/// labels.
 fn check_label(label: &str) -> Result<()> {
     ensure!(
         label.matches(char::is_numeric).count() < 2 || label.contains(char::is_alphabetic),

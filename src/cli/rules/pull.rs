@@ -45,8 +45,9 @@ fn recorded_bases(directory: &Path) -> Result<Vec<String>> {
         .collect())
 }
 
-/// Returns the rulesets that a directory may be based on, in ascending priority. The first is its current
-/// content, which identifies an unmodified copy that has no record.
+/// Returns the rulesets that a directory may be based on, in ascending priority. The first entry is the
+/// ruleset of the directory's current files. It lets the server recognize an unmodified copy that has no
+/// `.tollgate-base` file.
 pub(super) fn bases(directory: &Path) -> Result<Vec<String>> {
     let current = packs::read(directory).ok().map(|pack| tollgate_rules::ruleset(&pack).to_string());
     Ok(current.into_iter().chain(recorded_bases(directory)?).collect())
@@ -81,8 +82,9 @@ struct Deployed {
     base_files: BTreeMap<String, String>,
 }
 
-/// Decodes the files that belong in a pack directory, and returns the names of the others. Anyone who can
-/// deploy chooses these names, so they must not reach other directories or other kinds of files.
+/// Decodes the files that belong in a pack directory, and returns the names of the skipped files. File names
+/// are untrusted, because anyone who can deploy chooses them. A name is skipped if it could refer to another
+/// directory or to a kind of file that packs do not use.
 fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
     let pack = PackDef { name: String::new(), files: files.into_iter().collect() };
     let (models, mut contents, mut skipped) =

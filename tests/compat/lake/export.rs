@@ -53,7 +53,8 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
         gate("hold/1");
         add_events(&server, round * 40..round * 40 + 20);
         wait::until(|| (gate("holds") == "true").then_some(())).expect("timed out waiting for an upload");
-        // If the restarted server recomputed the file boundaries, it would add these rows to the held file.
+        // If the restarted server recomputed the file boundaries, it would add these rows to the file whose
+        // upload is still waiting for a response.
         add_events(&server, round * 40 + 20..round * 40 + 40);
         server.kill();
         gate("open");

@@ -39,7 +39,7 @@ fn image_contains_only_the_server_and_runs_as_non_root() {
     assert_eq!(image["rootfs"]["diff_ids"][0], digest(&uncompressed));
     fs::write(&layer, uncompressed).unwrap();
     unpack(&layer, &root);
-    // A container engine would make the root directory accessible to all users.
+    // Make the root directory accessible to all users, as a container engine does.
     programs::run(Command::new("chmod").arg("755").arg(&root));
     let mut find = Command::new("find");
     find.args([".", "-type", "f", "-perm", "/111", "-not", "-name", "*.so*"]).current_dir(&root);

@@ -410,7 +410,7 @@ impl Harness {
 }
 
 thread_local! {
-    /// Cached because it is expensive to build. A call that panics discards it.
+    /// The harness, which is cached because it is expensive to build. It is discarded if a call panics.
     static HARNESS: Cell<Option<Harness>> = const { Cell::new(None) };
 }
 

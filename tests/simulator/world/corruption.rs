@@ -35,7 +35,8 @@ impl World {
         match self.rng.random_range(0..8) {
             0 => self.cut_all_power(),
             1 => self.corrupt_obsolete_record(member),
-            // Like the loss of a disk, this destroys a copy, so all other copies must be intact.
+            // Like the loss of a disk, corrupting the end of the log destroys one member's copy of the
+            // entries, so all other copies must be intact.
             _ if self.may_lose_a_disk() => self.corrupt_tail(member),
             _ => {}
         }
@@ -43,7 +44,7 @@ impl World {
         self.schedule(delay_us, Event::Corrupt);
     }
 
-    /// Crashes all members, those with pending appends in the middle of the write.
+    /// Crashes all members. A member that has pending appends crashes in the middle of writing them.
     fn cut_all_power(&mut self) {
         self.report.corruptions.power_cuts += 1;
         for index in 0..self.members.len() {
@@ -56,7 +57,8 @@ impl World {
         }
     }
 
-    /// Commits entries while one follower is down, then crashes the leader and corrupts a member's copy.
+    /// Commits entries while one follower is down, then crashes the leader and `member`, and corrupts the
+    /// last record in the log of `member`.
     fn corrupt_tail(&mut self, member: usize) {
         let Some(leader) = self.members.iter().position(|member| member.serves()) else { return };
         let absent = (0..self.members.len()).find(|&other| other != leader && other != member);
@@ -67,7 +69,8 @@ impl World {
         }
         self.crash(leader);
         self.crash(member);
-        // If the record had released older segments, the node refuses to start and has to be replaced.
+        // Apply the corruption only if the log still passes verification. If the last record allowed older
+        // segments to be deleted, corrupting it would leave a node that cannot start and has to be replaced.
         if let Some(record) = self.records(member).last()
             && let disk = self.with_flipped_bit(member, record)
             && log::verify(&disk, Path::new(LOG)).is_ok()
@@ -77,7 +80,8 @@ impl World {
         }
     }
 
-    /// Corrupts a record whose entries, and at least one more, were compacted. The log must be repairable.
+    /// Corrupts a log record that is no longer needed: its entries, and at least one entry of a later record,
+    /// have been compacted. The log must be repairable.
     fn corrupt_obsolete_record(&mut self, member: usize) {
         self.crash(member);
         let records = self.records(member);
@@ -112,7 +116,7 @@ impl World {
         disk
     }
 
-    /// Occasionally flips a bit in the first round of an encoded frame.
+    /// Occasionally flips a bit in the first round (log entry) of an encoded frame.
     pub(super) fn corrupt_in_transit(&mut self, frame: &Frame, bytes: &mut [u8]) {
         const ROUND_HEADER: [u8; 3] = [3, PARTITIONS as u8, 0];
         const ROUND_BYTES_MIN: usize = 27;

@@ -16,7 +16,8 @@ impl World {
                 self.schedule(until_us - self.now_us, Event::Wake(member));
             }
             1 => self.members[member].stalled_until_us = until_us,
-            // A firewall that refuses connections has the same effect.
+            // Report a disconnect without stopping the member, as happens when a firewall refuses
+            // connections.
             2 => self.notify_disconnect(member),
             3 => self.hand_over(member),
             kind if self.may_lose_a_disk() => self.wipe(member, leader.filter(|_| kind == 4)),

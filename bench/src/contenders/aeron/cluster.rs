@@ -45,7 +45,8 @@ pub(super) struct Phase {
     pub(super) tally: Tally,
 }
 
-/// A JVM process that is killed on drop. It also exits when its stdin closes, in case `bench` is killed.
+/// A JVM process that is killed on drop. The JVM also exits when its stdin closes, so it does not keep
+/// running if `bench` itself is killed.
 struct Jvm(Child);
 
 impl Drop for Jvm {

@@ -33,7 +33,8 @@ const FIRST_MS: i64 = 1_767_589_200_000;
 /// Mean number of payments per user per day.
 const PER_USER_AND_DAY: i64 = 4;
 
-/// One in this many payments repeats a recent user. Short windows would otherwise be empty.
+/// One in this many payments comes from a user who paid recently. Without these repeat payments, the short
+/// windows would be empty.
 const REPEAT_ONE_IN: u32 = 3;
 /// Number of lookback distances for choosing that user: 1, 2, 4 and so on, up to 8,192 payments.
 const REPEAT_DOUBLINGS: u32 = 14;

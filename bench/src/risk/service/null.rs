@@ -51,7 +51,8 @@ pub(in crate::risk) fn run(
     let mut pass = |measurement| {
         open_loop(measurement, other.responses_per_s / 2.0, plan, &mut next_call, &mut connections)
     };
-    // The first pass faults in the connection buffers, as the saturated phase does for other services.
+    // Run twice. The first pass only triggers the page faults of the connection buffers. For other services,
+    // the saturated phase has the same effect.
     let measurement = pass(measurement).and_then(pass);
     drop(connections);
     server.join().expect("server thread panicked")?;

@@ -95,8 +95,9 @@ impl Session {
             None => {
                 self.remote = None;
                 match self.run_locally(mode, sql, arguments.clone()).await {
-                    // A leadership transfer may have caused this error. Retrying is safe because writes come
-                    // last in a batch, so nothing has been written.
+                    // If a leadership transfer caused this error, retry on the new leader. This is safe
+                    // because the writes of a batch run last, so a batch that fails this way has written
+                    // nothing.
                     Err(error) if error.code == code::INSUFFICIENT_RESOURCES => {
                         self.route().await?.ok_or(error)?
                     }

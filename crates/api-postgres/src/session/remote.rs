@@ -62,7 +62,8 @@ enum Reply {
     /// The rows of all results follow.
     Answers(Vec<ResultHeader>),
     Error(Error),
-    /// The statement failed after the channel closed. The log shows whether it committed.
+    /// The forwarding channel closed before the statement returned a result. The follower uses the replicated
+    /// log to determine whether the statement committed.
     ChannelClosed,
 }
 
@@ -135,7 +136,7 @@ impl Session {
         Ok(Remote(Link::new(stream), upstream))
     }
 
-    /// Returns `None` for [`Reply::ChannelClosed`].
+    /// Sends a statement to the leader and reads the reply. Returns `None` for [`Reply::ChannelClosed`].
     async fn exchange(
         &self,
         link: &mut Link,

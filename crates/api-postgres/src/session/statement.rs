@@ -260,8 +260,8 @@ impl Session {
         })
     }
 
-    /// Returns the result columns of SHOW or FETCH. Returns `None` for other commands and for ones that would
-    /// fail.
+    /// Returns the result columns of SHOW or FETCH. Returns `None` for other commands, and if the setting is
+    /// unknown or the cursor is not open.
     pub(super) fn session_command_columns(&self, command: &Command) -> Option<Vec<Column>> {
         match command {
             Command::Show(name) => self.show(name).ok().map(|result| result.columns),

@@ -40,7 +40,7 @@ pub(super) fn topology(state: &SystemState) -> ClusterInfo {
 }
 
 /// Returns the cluster topology with full details for this node. `local` is the address that the client
-/// connected to. It is advertised instead of the listen address because the client can reach it.
+/// connected to. That address is known to be reachable, so it is advertised instead of the listen address.
 pub(super) fn cluster(state: &SystemState, local: SocketAddr) -> ClusterInfo {
     let mut cluster = topology(state);
     let own = cluster.nodes.iter_mut().filter(|node| node.host_id == state.context.identity.host_id());

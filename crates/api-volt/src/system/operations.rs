@@ -29,8 +29,9 @@ pub(super) async fn confirm_pause(context: &SystemContext, pause: bool) -> Resul
     }
 }
 
-/// Waits until all acknowledged and in-flight transactions are committed and durable. It does so by taking a
-/// read snapshot of every partition, which only succeeds once that is true.
+/// Waits until all acknowledged and in-flight transactions are committed and durable. This works by taking a
+/// read snapshot of every partition, because a snapshot is returned only after the transactions in it are
+/// durable.
 pub(super) async fn quiesce(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
     let context = state.context.clone();
     let timeout = Duration::from_millis(limits::QUIESCE_MAX_MS);

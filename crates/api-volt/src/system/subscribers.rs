@@ -39,8 +39,8 @@ struct SentVersions {
 struct Topology {
     coordinator: i32,
     partitions: Vec<PartitionInfo>,
-    /// Node start times. They reveal a restart that was too quick to change the membership, which matters
-    /// because clients only reconnect to a node after a push.
+    /// Node start times, included so that a restart triggers a push even if it was too quick to change the
+    /// membership. Clients reconnect to a node only after a push.
     starts_ms: Vec<i64>,
 }
 

@@ -123,8 +123,8 @@ impl Checker<'_> {
             }
             _ => {
                 let node = self.reduce_rows(rows, function, arguments, span)?;
-                // Explain the final result, because the underlying aggregate would mislead: `all` searches
-                // for a failing row, and `exists_one` counts rows.
+                // Record the final result for explanations. The underlying aggregate would be misleading
+                // there: `all` searches for a failing row, and `exists_one` counts rows.
                 self.record(span, node);
                 return Ok(Resolved::Scalar(node));
             }
@@ -335,8 +335,8 @@ impl Rows {
         }
     }
 
-    /// Adds an order-dependent step. Unless a window precedes it, the step starts at the event time, even if
-    /// a later window extends past the event.
+    /// Adds a `recent` or `session` step. If no window precedes it in the method chain, rows after the event
+    /// time are excluded, even if the chain continues with `around`.
     fn add_step(&mut self, step: Step) {
         if self.windows.is_empty() {
             self.windows.push(Window::Past);

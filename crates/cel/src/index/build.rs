@@ -43,8 +43,8 @@ impl Index {
         for constant in parts.iter().flat_map(|(_, case)| case).filter_map(|part| part.constant.as_ref()) {
             *counts.entry(constant.value).or_default() += 1;
         }
-        // A feature costs a pass over the whole case bitset, so rarely compared values are evaluated
-        // directly.
+        // Each indexed value costs one pass over the whole case bitset per event, so values that appear in
+        // few comparisons are evaluated directly.
         let should_index = |constant: &Constant| {
             let least = if is_cheap(code, constant.value) { 1 } else { COMPARISONS_MIN };
             counts[&constant.value] >= least.max(words / 8)

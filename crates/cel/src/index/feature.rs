@@ -221,7 +221,8 @@ impl Feature {
         let Segment { set, changes: (from, to) } = self.segments[segment];
         let set = self.sets.starting_at(set as usize * cases.len());
         let changes = &self.changes[from as usize..to as usize];
-        // Save the bits of the changed cases, because the base bitset may clear a case that a change allows.
+        // Save the bits of the changed cases. Intersecting with the stored bitset may clear a bit that one of
+        // the changes then has to restore.
         let mut saved = 0_u32;
         for (index, change) in changes.iter().enumerate() {
             let is_in = cases[change.case as usize / 64] >> (change.case % 64) & 1;

@@ -124,7 +124,8 @@ impl Plan {
                 return Err(DecodeError::Duplicate { name, position });
             }
             let shape = shape(&schema, field).map_err(malformed)?;
-            // Skipping fields that occupy no bytes would make even an empty record expensive to read.
+            // Leave unmatched zero-byte fields out of the plan. Otherwise a schema with many of them would
+            // make even an empty record expensive to decode.
             let is_empty =
                 matches!(shape, Shape::One(Leaf::Primitive(Primitive::Null, _) | Leaf::Fixed(0, _)));
             if target.is_some() || !is_empty {

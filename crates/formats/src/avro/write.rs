@@ -37,7 +37,8 @@ pub(crate) struct AvroWriter {
 }
 
 impl AvroWriter {
-    /// Creates a writer for a record type called `name`. Fails if that or a column name is not valid in Avro.
+    /// Creates a writer for a record type called `name`. Fails if `name` or a column name is not valid in
+    /// Avro.
     pub(crate) fn new(
         name: &str,
         columns: &[Column],

@@ -147,8 +147,9 @@ fn column_error(name: &str, reason: &str) -> ColumnarError {
     ColumnarError::Column { name: name.to_string(), reason: reason.to_string() }
 }
 
-/// Determines how to interpret a column. This mostly uses the legacy converted type, because old writers set
-/// nothing else and the library derives it from the logical type for newer files.
+/// Determines how to interpret a column. This mostly relies on Parquet's legacy `ConvertedType` annotation,
+/// which is the only annotation that old writers set. For newer files, the `parquet` crate derives it from
+/// the `LogicalType` annotation.
 fn interpretation(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarError> {
     use ConvertedType as C;
     Ok(match (column.logical_type_ref(), column.converted_type()) {

@@ -34,7 +34,8 @@ impl CsvReader {
         let mut rest = Some(without_line_end(value));
         for (number, field) in fields.iter().enumerate() {
             let Some(bytes) = rest else {
-                // The producer may predate the trailing columns. The procedure supplies their values.
+                // The producer may have been written before the trailing columns were added. In that case the
+                // procedure supplies their values.
                 if fields[number..].iter().all(|field| field.target.omittable) {
                     return Ok(());
                 }

@@ -17,8 +17,8 @@ pub(crate) struct CsvWriter {
     /// The bytes that require quoting, each repeated to fill a block.
     special: [[u8; BLOCK]; 4],
     null: Vec<u8>,
-    /// Whether numbers and timestamps never need quotes. They may need them if the separator is a space or
-    /// there is a custom NULL marker.
+    /// Whether numbers and timestamps can always be written without quotes. This is false if all fields are
+    /// quoted, the separator is a space or there is a custom NULL marker.
     has_bare_numbers: bool,
 }
 

@@ -29,7 +29,7 @@ pub struct Locations {
     /// Keyed by the name used in the taps.
     stations: BTreeMap<String, i16>,
     bus_routes: BTreeMap<String, i16>,
-    /// The stations to create, regardless of their names in the taps.
+    /// The names of the stations to create, by ID. They may differ from the names used in the taps.
     names: BTreeMap<i16, String>,
     /// Inexact matches, as pairs of the name in the taps and the station name.
     pub inexact_matches: Vec<(String, String)>,

@@ -52,7 +52,8 @@ impl Request {
         })
     }
 
-    /// Returns whether an earlier attempt committed a transaction that this one has not reached.
+    /// Returns whether an earlier attempt committed a transaction that the current attempt has not submitted
+    /// again yet.
     pub fn has_unclaimed_steps(&self) -> bool {
         !self.unclaimed.lock().is_empty()
     }
@@ -65,8 +66,8 @@ impl Request {
         for call in std::mem::take(&mut batch.calls) {
             let procedure = &registry.get(call.procedure).procedure;
             // A handler derives its system calls from the current data, which an earlier attempt may have
-            // changed. A system call is therefore a duplicate only if its parameters match. A write with
-            // different parameters must not run.
+            // changed. A system call is therefore a duplicate only if its parameters match. Once an earlier
+            // attempt has committed, any other system call that writes is rejected below.
             let step = match self.write_failure {
                 Some(_) => call.handle as u64,
                 None if procedure.internal => {
@@ -74,7 +75,7 @@ impl Request {
                 }
                 None => self.calls.fetch_add(1, Ordering::Relaxed),
             };
-            // The parameter of a schema change is only a process-local number.
+            // Schema changes cannot be matched by their parameter, which is only a process-local task number.
             let is_comparable = procedure.name != RunShortTaskEverywhere::NAME;
             if is_comparable && let Some(mut reply) = self.unclaimed.lock().remove(&step) {
                 forwarding::set_handle(&mut reply, call.handle);

@@ -518,8 +518,9 @@ const FINAL_ROWS_MAX: usize = 200;
 /// Minimum step size. Each step blocks the calls of its partition.
 const ROWS_PER_STEP: usize = 500;
 
-/// Returns the number of unlisted rows that a busy node may copy after `time` has elapsed. The rate is
-/// 200,000 rows per second, or about 10% of a CPU. The cap prevents a long step after a disk stall.
+/// Returns the number of unlisted rows (rows still to be copied that were not recently written) that a busy
+/// node may copy after `time` has elapsed. The rate is 200,000 rows per second, or about 10% of a CPU. The
+/// cap prevents a long step after a disk stall.
 fn row_budget(time: Duration) -> usize {
     (time.as_micros() / 5).clamp(1, 4 * ROWS_PER_STEP as u128) as usize
 }

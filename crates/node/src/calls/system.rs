@@ -153,7 +153,8 @@ impl<'a> SystemCalls<'a> {
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
-        // Read once, so that all partitions accept their share of a Kafka batch or none does.
+        // Check for a resource shortage only once, so that either all partitions accept their share of a
+        // Kafka batch or none does.
         let shortage = router.shortage().filter(|_| !self.essential);
         for (executor, calls) in self.by_executor.into_iter().enumerate() {
             if !calls.is_empty() {

@@ -491,8 +491,9 @@ impl Cluster {
         newest.settings.has_same_schemas(&self.own.settings).then_some(given_us)
     }
 
-    /// Returns this node's data configuration if it should replace the replicated one. It must differ from
-    /// the replicated one, all live voters must have it, and they must form a quorum.
+    /// Returns this node's data configuration if it should replace the replicated configuration. That is the
+    /// case when the two differ, all live voters have the same configuration as this node, and those voters
+    /// form a quorum.
     pub fn agreed_config(&self) -> Option<String> {
         let proposal = self.data_config.proposal()?;
         let (views, roster) = (self.replication.read(Consensus::view).members, self.roster.lock());

@@ -78,7 +78,8 @@ impl Cluster {
 
     async fn exit_superseded(self: Arc<Self>, data_dir: PathBuf, epoch: u64) {
         let fenced = spawn_blocking(move || fence(&data_dir, epoch));
-        // The other members may be a quorum that cannot reach the new cluster.
+        // Notify the other members. If they cannot reach the new cluster, they could otherwise form a quorum
+        // and keep serving.
         let mut notices = JoinSet::new();
         for (_, profile) in self.members().into_iter().skip(1) {
             let (cluster, greeting) = (self.clone(), self.greeting(Purpose::Nothing));

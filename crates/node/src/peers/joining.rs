@@ -65,8 +65,8 @@ pub fn init_cluster(config: &Config) -> Result<()> {
             .iter()
             .filter_map(|seed| seed.epoch)
             .fold(directory::origin(directory)?.1, u64::max);
-        // Using the wall clock also orders this epoch after any that the backup and the reachable seeds do
-        // not know.
+        // Use at least the wall-clock time, so that the new epoch also exceeds earlier epochs that are
+        // unknown to the backup and the reachable seeds.
         epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
     }
     // TOML integers are signed, so the ID has only 63 bits.
@@ -84,7 +84,8 @@ fn stored_lineage(config: &Config) -> Result<Option<Lineage>> {
     Ok(Some(Lineage { name: config.cluster.name.clone(), database_ms, epoch }))
 }
 
-/// Consults the seeds before a node without other members starts, because it would serve immediately.
+/// Checks with the seeds that a node that knows no other members may start. Such a node needs no other votes,
+/// so it serves as soon as it starts.
 fn check_seeds_if_alone(config: &Config) -> Result<()> {
     if config.cluster.is_enabled()
         && Roster::read(&config.data_dir)?.all().count() <= 1

@@ -37,8 +37,9 @@ impl Roster {
         (own.schemas_edition, own.schemas_given_us) = match self.get(own.member).zip(self.newest()) {
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
-                // Files are rolled out node by node, so use the timestamp of the first node that had them.
-                // Ignore that node's edition, which may be too low if it was down.
+                // Files are rolled out node by node, so use the timestamp of the first node that had them. Do
+                // not reuse that node's edition (the logical version of its files), which may be too low if
+                // the node was down during an earlier change.
                 let newest_us = self.given_us(newest);
                 let matching = self.all().filter(is_same).map(|other| self.given_us(other));
                 let earliest_us = matching.filter(|given_us| *given_us >= newest_us).min().flatten();

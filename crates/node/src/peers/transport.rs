@@ -44,7 +44,8 @@ use tollgate_config::{Config, limits};
 use tollgate_engine::expiry::Retention;
 use tollgate_sys::clock;
 
-/// Maximum tick delay that is made up for. A longer delay postpones all later ticks.
+/// Maximum time by which a tick can be late without shifting the schedule. A longer delay postpones all later
+/// ticks.
 const TICK_LATE_MAX: Duration = Duration::from_millis(5);
 const REDIAL_AFTER: Duration = Duration::from_millis(100);
 const MAINTENANCE_INTERVAL: Duration = Duration::from_millis(500);

@@ -30,8 +30,8 @@ pub(crate) struct SlotLimits {
     pub(crate) per_address: usize,
     /// The number of additional slots reserved for operators.
     pub(crate) reserved: usize,
-    /// Whether the port inspects requests, so that operators may connect from any address. Otherwise they
-    /// must connect from the local machine.
+    /// Whether the port can recognize operators by their requests. If so, reserved slots are available from
+    /// any address; otherwise, only from the local machine.
     pub(crate) inspects_requests: bool,
     /// The idle time after which a caller can be evicted, in microseconds.
     pub(crate) idle_us: u64,

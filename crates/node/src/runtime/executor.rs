@@ -489,7 +489,8 @@ impl Executor {
     /// Takes back the partitions of a long call. Multi-partition changes are proposed as one round before the
     /// partitions return to their owners.
     fn finish_long_call(&mut self, mut call_engine: Engine) -> Result<(), FatalError> {
-        // The blocks of several long calls might not fit in one WAL record.
+        // Propose any full blocks first, because the blocks of several long calls might not fit in one WAL
+        // record.
         self.flush(false);
         self.engine.counters.add(&call_engine.counters);
         let executors = self.context.executors.clone();
@@ -500,7 +501,8 @@ impl Executor {
         let ids: Vec<PartitionId> = others.iter().map(|partition| partition.id).collect();
         self.reclaim_partitions(own)?;
         if ids.is_empty() {
-            // Otherwise a large unflushed block would cause the calls queued behind it to be rejected.
+            // Propose the call's block now if it is full. If it stayed open, its size could cause the calls
+            // queued behind it to be rejected.
             self.flush(false);
             return Ok(());
         }

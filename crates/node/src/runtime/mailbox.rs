@@ -353,7 +353,8 @@ mod tests {
         }
     }
 
-    /// Otherwise, the deletion of expired rows would not become durable until the next call.
+    /// Without a step after each tick, the deletion of expired rows would not become durable until the next
+    /// call.
     #[test]
     fn tick_triggers_step_with_empty_queue() {
         let mailbox = Mailbox::new(Arc::default());

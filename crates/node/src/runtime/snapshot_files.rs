@@ -194,7 +194,8 @@ impl SnapshotFiles {
         let state = load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
         disk.rename(file, &path.join(snapshot::file_name(head.group, head.meta.index)))?;
         disk.sync_dir(path)?;
-        // Do not fail after the rename, or the partition would be behind its own snapshot.
+        // Only log errors after the rename. Returning one would leave the partition's in-memory state older
+        // than its snapshot file.
         if let Err(error) = self.retain(head) {
             tracing::warn!("cannot remove an old snapshot: {error:#}");
         }

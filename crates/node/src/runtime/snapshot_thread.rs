@@ -452,7 +452,7 @@ mod tests {
         log_thread.join().expect("no panic")
     }
 
-    /// Otherwise, a power failure could leave the snapshot ahead of the WAL.
+    /// Without this sync, a power failure could leave the snapshot ahead of the WAL.
     #[test]
     fn log_is_synced_before_snapshot_is_written() {
         assert_eq!(syncs_before_a_snapshot(Durability::Async), 1);

@@ -29,8 +29,8 @@ pub type UserId = i64;
 /// The ID of users in `[[users]]`. Replacing one requires a restart, which closes their connections.
 pub(super) const CONFIGURED_USER_ID: UserId = -1;
 
-/// Minimum age of a login address before a new one evicts it. It bounds the writes caused by a user with
-/// more addresses than can be stored.
+/// Minimum age of a stored login address before a new address can evict it. This limits the writes caused by
+/// a user who logs in from more addresses than can be stored.
 const ADDRESS_AGE_MIN_US: i64 = 24 * 3600 * 1_000_000;
 
 /// A user account.

@@ -86,8 +86,8 @@ impl PendingChange {
 }
 
 impl ChangeRecord {
-    /// Replaces the description with the actual effects, one audit row each. Keeps it if `effects` returns
-    /// none.
+    /// Replaces the change's description with its actual effects, one audit row each. If `effects` returns an
+    /// empty list, the original description is kept.
     pub fn describe(&self, effects: impl FnOnce() -> Vec<String>) {
         if !self.0.caller.security.is_auth_disabled()
             && let Some(effects) = Some(effects()).filter(|all| !all.is_empty())

@@ -20,8 +20,8 @@ pub(super) struct LoginAttempts {
 #[derive(Clone, Copy)]
 pub(super) struct Attempt<'a> {
     pub(super) name: &'a str,
-    /// The time of the user's last change. `None` for an unknown user, which must look the same to the
-    /// client.
+    /// The time of the user's last change, or `None` for an unknown user. Unknown users are locked out like
+    /// real ones, so that a client cannot distinguish them.
     pub(super) changed_us: Option<i64>,
     pub(super) address: IpAddr,
     /// Whether the replicated accounts list this address for the user.

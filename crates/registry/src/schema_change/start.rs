@@ -29,7 +29,8 @@ const NO_COMPILED_SCHEMAS: &str = "no compiled schemas";
 const FILES_SINCE: &str = "files since ";
 
 impl SchemaChange {
-    /// Returns whether the data was last served with compiled schemas. `store` is the first partition's.
+    /// Returns whether the database last ran with the compiled-in schemas enabled. `store` must belong to the
+    /// first partition.
     pub fn used_compiled_schemas(store: &Store) -> bool {
         !stored_declarations(store).contains_key(NO_COMPILED_SCHEMAS)
     }
@@ -63,7 +64,8 @@ impl SchemaChange {
         let mut start = StartupPlan::new(store, &declared, &last);
         registry.declared().packs.iter().for_each(|pack| start.add_pack(pack, configured_us, now_us));
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
-        // A pack may claim a topic only if the topic matches its previous or current declaration.
+        // A pack may take ownership of an existing topic only if the stored topic matches its declaration in
+        // the files, either now or at the previous start.
         let packs = registry.declared().packs.iter();
         let pack_keys = BTreeSet::from_iter(packs.flat_map(pack_schema::declaration_keys));
         let is_free = |topic: &TopicDef| {
@@ -204,8 +206,8 @@ fn deployed_us(declaration: &str, history: &[Deployment]) -> Option<i64> {
     deployments.rfind(|entry| entry.ruleset == ruleset.0).map(|entry| entry.at_us)
 }
 
-/// Carries over to each replaced pack what a deployment would preserve: the guards of unchanged rules and the
-/// table definitions retained by a rollback.
+/// Copies into the new version of each replaced pack the state that a regular deployment also preserves: the
+/// guards of unchanged rules, and any table definitions that a rollback left in place.
 fn inherit_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) {
     // Compile lazily, because compilation is slow and few packs have guards.
     let unguarded = Arc::new(after.clone());
@@ -223,8 +225,8 @@ fn inherit_attachments(before: &Arc<Catalog>, after: &mut Catalog, now_us: i64) 
     }
 }
 
-/// Rejects a compiled-in table whose name belongs to an incompatible user table, which would otherwise be
-/// altered to match. Additional stored columns are compatible.
+/// Fails if a user table has the same name as a compiled-in table but an incompatible definition. Without
+/// this check, startup would alter the user table to match. Extra columns in the stored table are allowed.
 fn check_compiled_tables(declared: &Catalog, data: &Catalog) -> Result<(), SchemaChangeError> {
     let differs = |table: &&TableDef| {
         let stored = data.find(&table.name).map(|id| data.table(id));

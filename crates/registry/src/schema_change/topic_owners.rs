@@ -137,8 +137,9 @@ impl<'a> TopicTransfer<'a> {
         let pack = pack_named(self.declared, self.declarers.get(&upper));
         let remedy = match pack_named(self.before, self.owners.get(&upper)) {
             None => "delete the topic and its records with DROP TOPIC".to_string(),
-            // Redeploying does not drop a topic declared in the pack's schema, and afterward only a schema
-            // file can claim that topic.
+            // Suggest redeploying only where it helps. If the owner declares the topic in its schema,
+            // redeploying without the topic does not drop it. A schema file can then claim the leftover
+            // topic, but another pack cannot.
             Some(owner) if pack.is_none() || PackTopics::new(owner).policy_topics.contains(&upper) => {
                 format!("deploy pack {0} without the topic, or run DROP PACK {0}", owner.name)
             }

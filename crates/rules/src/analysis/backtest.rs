@@ -113,8 +113,8 @@ impl Backtest<'_> {
     }
 
     /// Returns whether replaying each partition separately is possible and worthwhile. Each replay needs a
-    /// copy of all lists and replicated tables. A candidate is required, because the historical rulesets are
-    /// not known until all decisions have been read.
+    /// copy of all lists and replicated tables. Returns false without a `candidate`, because the backtest
+    /// then uses historical rulesets, which are not known until all decisions have been read.
     fn can_replay_per_partition(
         &self,
         snapshot: &HistorySnapshot<'_>,
@@ -138,7 +138,7 @@ impl Backtest<'_> {
             && repeated_rows <= NEGLIGIBLE_ROWS.max(snapshot.decisions() / 4)
     }
 
-    /// Loads the data for replaying the partitions in `snapshot`, and stores the event labels in `results`.
+    /// Loads the data for replaying the partitions in `snapshot`, and stores the event labels in `tallies`.
     fn prepare<'v>(
         &self,
         snapshot: &HistorySnapshot<'v>,
@@ -354,8 +354,8 @@ impl Sandbox {
                     ledgers::set_state(tx, &id, EntryState::Revoked, None, None)?;
                 }
             }
-            // Ignore duplicates. A rule that used to be delayed may now run with the decision and have added
-            // this entry.
+            // Ignore duplicate-key errors. If the entry came from a delayed rule that is no longer delayed,
+            // the replayed decision has already added it.
             Change::LedgerEntry(row) => _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row),
             Change::Label(label, position) => {
                 let policy = policies[usize::from(decisions[position].policy)];
@@ -432,8 +432,8 @@ impl Sandbox {
             &decided,
             &mut tally.buffers.text,
         ) {
-            // SQL has since updated this row or deleted an earlier row with its key. Keep the row that is
-            // already there.
+            // The key can be a duplicate if, after the decision, a SQL statement updated this row or deleted
+            // an earlier row with the same key. Keep the existing row.
             Err(Abort::Write(WriteError::Duplicate { .. })) => {}
             written => written?,
         }
@@ -481,8 +481,9 @@ fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
 /// Returns the rows of an event table that have no stored decision, in the order of
 /// [`HistorySnapshot::rows`].
 ///
-/// Most tables have none, which a digest comparison detects. Otherwise, this merges two sorted fingerprint
-/// lists, because a lookup per row would miss the cache.
+/// Most tables have no such rows, so this first compares a digest of the rows with a digest of the decisions.
+/// If they differ, it merges two sorted fingerprint lists, which causes fewer CPU cache misses than a lookup
+/// per row.
 fn undecided_rows<'v>(
     snapshot: &HistorySnapshot<'v>,
     id: TableId,
@@ -518,7 +519,8 @@ fn undecided_rows<'v>(
     })?;
     fingerprints.sort_unstable_by(paced(progress, |mark| *mark));
     decided.sort_unstable_by(paced(progress, |mark| *mark));
-    // Find the fingerprints with more rows than decisions. Their decisions are attributed to the newest rows.
+    // Find the fingerprints with more rows than decisions. If a fingerprint has `n` decisions, its `n` newest
+    // rows are assumed to be the decided ones.
     let (mut wanted, mut decided) = (FxHashMap::default(), decided.iter().peekable());
     for equal in fingerprints.chunk_by(|one, other| one == other) {
         progress.pace();

@@ -25,7 +25,8 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::TableId, row::RowRef, types::VARCHAR_DEFAULT, value::Value};
 use tollgate_storage::{KeyTag, prefetch_bytes};
 
-/// A reference to a stored decision. It is small because large allocations add latency to live calls.
+/// A reference to a stored decision. A backtest holds one per decision, so the struct is kept small: large
+/// allocations add latency to live calls.
 pub(super) struct PastDecision<'v> {
     pub(super) decided_us: i64,
     /// The variable-length part of the row: the ID and the encoded decision.
@@ -90,7 +91,7 @@ pub(super) struct EventDigest {
 
 impl EventDigest {
     pub(super) fn add(&mut self, fingerprint: (i64, u64)) {
-        // A sum of Fx hashes would stay the same when two events swap their times.
+        // Avoid the Fx hasher here: a sum of Fx hashes stays the same when two events swap their timestamps.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(fingerprint);
         (self.count, self.sum) = (self.count + 1, self.sum.wrapping_add(hash));
     }
@@ -234,7 +235,8 @@ fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Optio
     policies.iter().position(|policy| policy.id.name == decision.policy && policy.id.pack == decision.pack)
 }
 
-/// The history that all partition replays share, because earlier rules may have written across partitions.
+/// The history that all per-partition replays share. It is collected from all partitions, because a past
+/// decision may have written to lists or ledgers outside its own partition.
 #[derive(Default)]
 pub(super) struct SharedHistory<'v> {
     /// List changes, excluding those that the replay makes again.
@@ -280,8 +282,8 @@ impl<'v> SharedHistory<'v> {
         Ok(shared)
     }
 
-    /// Returns whether a write came from a decision that is reevaluated. If so, the replay determines whether
-    /// it happens.
+    /// Returns whether a write came from a decision that is reevaluated. Such a write is not copied into the
+    /// replay, because the reevaluated rules decide whether to make it.
     fn is_replayed(&self, at_us: i64, decision: Option<DecisionId>) -> bool {
         decision.is_some_and(|id| self.writers.contains(&(at_us, id)))
     }

@@ -94,8 +94,9 @@ pub struct ErasureMatches {
     pub rows: Vec<MatchedRow>,
     /// The number of matching rows per table.
     pub in_tables: BTreeMap<String, u64>,
-    /// Rows that cannot be deleted individually: stream rows, because consumers rely on their offsets, and
-    /// groups of views over streams that span partitions or count distinct values.
+    /// The number of matching rows, per stream or view, that cannot be deleted individually. Stream rows
+    /// cannot, because consumers rely on their offsets. Neither can the groups of a view over a stream, if
+    /// the view spans partitions or counts distinct values.
     pub in_streams: BTreeMap<String, u64>,
     pub stream_ends: Vec<MatchedStreamRow>,
     /// The number of audit events that may mention the subject.
@@ -251,8 +252,8 @@ impl Search<'_, '_> {
         Ok(())
     }
 
-    /// Searches for list entries that equal the key, or that the subject's decisions added with a reason that
-    /// mentions it.
+    /// Searches for list entries that equal the key. Also finds entries that one of the subject's decisions
+    /// added, if the entry's reason mentions the key.
     fn lists<'l>(
         &mut self,
         lists: impl Iterator<Item = &'l ListUse>,
@@ -340,8 +341,9 @@ impl Search<'_, '_> {
             .map(|(policy, _)| policy.sources.suppressions.clone());
         let held = paths.iter().flat_map(|(_, path)| &path.ledgers).map(|ledger| ledger.full_name.clone());
         let ledgers: BTreeSet<String> = held.chain(suppressions).collect();
-        // The entity type of a removed ledger is unknown, and a merchant may have the same number as an
-        // account. Match such entries by key alone only if the key is distinctive.
+        // If a ledger has been removed from its pack, the entity type of its holders is unknown, so an equal
+        // key could belong to a merchant instead of an account. Match such entries by key alone only if the
+        // key is long and not a number.
         let in_use = policies.ledger_names();
         let is_distinctive = key.len() >= WORD_BYTES_MIN && key.parse::<i64>().is_err();
         // Entries of other holders are retained unless they mention the subject.

@@ -21,7 +21,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
-/// The time without a fraud match, measured back from the last event, after which a rule is reported as idle.
+/// A rule is reported as idle if it matched no fraud during this period before the last event.
 const IDLE_US: i64 = 90 * MICROS_PER_DAY;
 
 /// Builds the report for a pack. docs/guides/investigations.md describes the result.
@@ -75,7 +75,8 @@ impl Report {
         }
     }
 
-    /// Returns the rules in `names` that were never active when fraud occurred, so their value is unknown.
+    /// Returns the rules in `names` that were never active when fraud occurred, and so had no chance to catch
+    /// any.
     fn untested_rules<'r>(
         &self,
         snapshot: &HistorySnapshot<'_>,

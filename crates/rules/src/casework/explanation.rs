@@ -1,8 +1,8 @@
 //! Explains decisions for the HTTP API and `tollgate explain`.
 //!
-//! An explanation reevaluates the stored event and observations with the ruleset that made the decision.
-//! Later changes to rules, lists and histories therefore do not affect it. Only a release that changes the
-//! behavior of a function can.
+//! An explanation reevaluates the stored event and observations (query results) with the ruleset that made
+//! the decision. It is therefore unaffected by later changes to rules, lists and histories. An explanation
+//! changes only if a new release changes the behavior of a built-in function.
 
 use super::{
     decisions::EncodedRow,
@@ -40,10 +40,12 @@ pub fn can_explain(policy: &Policy, decision: &StoredDecision<'_>) -> bool {
         && Observations::decode(&policy.logic.program, &decision.observations).is_ok()
 }
 
-/// Budget steps for one explanation, which scans no history but returns every string that it computes.
+/// Budget steps for one explanation. This is lower than an event's budget, because an explanation scans no
+/// history and every string that it computes ends up in the response.
 const EXPLANATION_STEPS: u64 = budget::EVENT_STEPS / 10;
 
-/// Budget steps for one entry of a list. Beyond this, the entry shows only its stored reasons.
+/// Budget steps for one decision in a list of decisions. A decision that needs more shows only its stored
+/// reasons.
 const LIST_ENTRY_STEPS: u64 = EXPLANATION_STEPS / super::decisions::DECISIONS_MAX as u64;
 
 /// Returns the summary of a decision for list views. Without `policy`, it omits the event ID and entity keys.
@@ -238,8 +240,8 @@ fn score_remarks(
     group_remarks.chain(points_remark).chain(override_remark).chain(partial_score_remark).collect()
 }
 
-/// Returns a note for each missing entity key. Conditions do not mention the key, so the reason that they
-/// could not be evaluated would otherwise be hidden.
+/// Returns a note for each missing entity key. Conditions do not mention the key, so without this note the
+/// explanation would not show why they could not be evaluated.
 fn missing_keys(policy: &Policy, event: &[Value]) -> impl Iterator<Item = String> {
     policy.sources.entities.iter().filter(|entity| event[entity.value].is_null()).map(|entity| {
         format!("{} is missing, so no {} data is available.", policy.event.names[entity.value], entity.name)

@@ -111,8 +111,9 @@ impl Exposure {
         }
     }
 
-    /// Returns the personal names. A column is personal if it was at compile time or is in the `current`
-    /// catalog. Dropped columns are also treated as personal, so that dropping one cannot reveal its values.
+    /// Returns the personal names. A column counts as personal if it was marked `PERSONAL` at compile time or
+    /// is so marked in the `current` catalog. Dropped columns also count as personal, so that dropping a
+    /// column cannot reveal its values.
     pub(crate) fn personal_names(&self, current: &Catalog) -> PersonalNames {
         let mut names = Names::new();
         for (table, columns) in &self.tables {

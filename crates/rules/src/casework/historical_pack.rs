@@ -30,9 +30,9 @@ impl HistoricalPack {
         Ok(HistoricalPack { catalog, policies: compiled.policies })
     }
 
-    /// Returns the policy that made a decision. `ALTER TABLE` can change the observation layout without
-    /// changing the ruleset, so this recompiles against the `current` catalog if the original one does not
-    /// match.
+    /// Returns the policy that made a decision. `ALTER TABLE` can change the layout of stored observations
+    /// without changing the ruleset. If the policy cannot decode the decision's observations, the pack is
+    /// therefore recompiled against the `current` catalog.
     pub fn into_policy_of(self, decision: &StoredDecision<'_>, current: &Catalog) -> Option<Policy> {
         let find =
             |policies: Vec<Policy>| policies.into_iter().find(|policy| policy.id.name == decision.policy);
@@ -49,7 +49,7 @@ impl HistoricalPack {
         })
     }
 
-    /// Returns the exposure of each policy.
+    /// Returns, for each policy, which of its outputs derive from `PERSONAL` columns.
     pub fn exposures(&self) -> impl Iterator<Item = Exposure> {
         self.policies.iter().map(|policy| Exposure::of(policy, &self.catalog))
     }

@@ -1,9 +1,9 @@
 //! Entity histories: the events of one card, account or device, newest first. Each read is bounded, so it
 //! runs as an ordinary call and needs no read snapshot.
 //!
-//! Custom procedures that evaluate rules do not store decisions, which would cost more than the events.
-//! Instead, an [`EventReader`] derives the outcome from the event's row, and the reasons come from
-//! reevaluating the event with the active rules against the preceding rows.
+//! Custom procedures that evaluate rules do not store decisions, because storing a decision costs more than
+//! storing its event. Instead, an [`EventReader`] derives the outcome from the event's row. The reasons come
+//! from reevaluating the event with the active rules against the preceding rows.
 
 use super::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
 use crate::{
@@ -301,8 +301,8 @@ impl Events<'_> {
         (rows, next_page_us)
     }
 
-    /// Scans all sources backward in growing time windows, so that none is read much further back than the
-    /// result requires.
+    /// Returns the newest events. For each index value from `EventReader::sources`, this scans backward in
+    /// growing time windows, so that it reads few rows older than those it returns.
     fn newest(&self, call: &EventsNewest) -> Vec<PastEvent> {
         const INITIAL_WINDOW_US: i64 = 10_000;
         let Some(reader) = self.reader else { return Vec::new() };

@@ -93,8 +93,8 @@ pub fn has_personal_holders(context: MaskContext<'_>, pack: &str, ledger: &str) 
     })
 }
 
-/// Returns whether an entity's keys are personal. Users who may not see such keys must not look them up
-/// either, because they could enumerate them.
+/// Returns whether an entity's keys are personal. Users who may not see such keys must not look entities up
+/// by key either, because trying candidate keys would reveal which ones exist.
 pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool {
     PersonalNames::of(policy, catalog).entities.iter().any(|personal| personal == entity)
 }
@@ -134,8 +134,8 @@ pub fn mask(context: MaskContext<'_>, historical: &[Arc<Exposure>], response: &m
 
 /// Masks the reasons of ledger or list entries created by rules, and returns whether any were masked.
 ///
-/// Masking applies if a policy selected by `writes` can read a personal column. Entries outlive their rules,
-/// so if no policy is selected, a personal column in any table is enough.
+/// Reasons are masked if a policy selected by `writes` can read a personal column. If `writes` selects no
+/// policy, the entries may come from a removed one, so reasons are masked if any table has a personal column.
 pub fn mask_entries<'a>(
     context: MaskContext<'a>,
     writes: impl Fn(&Policy) -> bool,

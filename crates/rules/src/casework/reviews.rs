@@ -104,9 +104,12 @@ impl<'a, 's> Queue<'a, 's> {
         found.into_iter().take_while(|(at_us, _)| *at_us <= last_us).map(|(_, location)| location).collect()
     }
 
-    /// Finds a review by ID. Events of several customers can share an ID, so this prefers the review that the
-    /// reviewer has claimed. Failing that, a release prefers any claimed review, and a verdict prefers one
-    /// that the reviewer has closed, so that a retry cannot label another customer's event.
+    /// Finds a review by ID.
+    ///
+    /// Events of several customers can share an ID, so this prefers the review that the reviewer has claimed.
+    /// If there is none, a release request prefers a review claimed by anyone. A close request prefers a
+    /// review that this reviewer has already closed, so that a retried request cannot label another
+    /// customer's event.
     fn find(&mut self, text: &str, call: &ReviewWork) -> Result<ReviewLocation, Abort> {
         let mut found = Vec::new();
         for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
@@ -215,7 +218,8 @@ pub(crate) fn update(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork
         return Err(Abort::user("a verdict is required to close a review and is not allowed otherwise"));
     }
     // Catch typos, because a review cannot be reopened and a misspelled "fraud" would count as legitimate.
-    // Codes and longer words such as "nochargeback" resemble fraud labels intentionally.
+    // Skip verdicts that contain non-letters or are much longer, such as "nochargeback": their resemblance to
+    // a fraud label is intentional.
     if let Some(verdict) =
         call.verdict.as_deref().filter(|verdict| !queue.policy.event.is_fraud(Some(verdict)))
         && verdict.chars().all(char::is_alphabetic)

@@ -54,8 +54,8 @@ impl PolicyCompiler<'_> {
         actions
     }
 
-    /// Checks that `[otherwise]` does not decline if a custom procedure calls the policy. The procedure sees
-    /// only which rule matched.
+    /// Reports a declining `[otherwise]` action in a policy that a custom procedure calls. The action would
+    /// be ignored, because the procedure sees only which rule matched.
     fn check_otherwise(&mut self, otherwise: &str, actions: &[(String, Outcome)]) {
         let declines = |(action, outcome): &(String, Outcome)| {
             action == otherwise && matches!(outcome, Outcome::Reject | Outcome::Block)

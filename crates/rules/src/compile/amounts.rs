@@ -1,5 +1,6 @@
-//! Default bounds for amounts, which prevent arithmetic overflow. A rule that overflows counts as a match, so
-//! one huge payment would otherwise get all payments of its merchant declined until it leaves the window.
+//! Default bounds for amounts, which prevent arithmetic overflow. A rule that overflows counts as a match.
+//! Without bounds, one huge payment could overflow a merchant's window sum, and all of that merchant's
+//! payments would be declined until the huge payment left the window.
 
 use crate::model::{ColumnSource, Policy};
 use rustc_hash::FxHashSet;

@@ -40,7 +40,8 @@ pub(crate) fn rules(
     let (mut rules, header_lint) = (Vec::new(), lint_headers(&headers));
     for (record, number) in reader.records().zip(1..) {
         let record = record.map_err(csv_error)?;
-        // Empty rows are only separators. As a rule, one would always match and hide the rows after it.
+        // Skip empty rows, which are only separators. If an empty row became a rule, it would always match
+        // and hide the rows after it.
         if record.iter().all(str::is_empty) {
             continue;
         }

@@ -68,7 +68,8 @@ impl<'a> Diagnostics<'a> {
     /// Reports a mistake. See [`Diagnostic::is_mistake`].
     pub(crate) fn mistake(&mut self, at: usize, message: impl Into<String>) {
         let Some(mistake) = self.locate(at, (false, true), message.into()) else { return };
-        // A policy is compiled once per delay, which would report shared parts repeatedly.
+        // A policy is compiled once for each distinct `after` delay, so the same mistake can be found
+        // repeatedly.
         if !self.found.contains(&mistake) {
             self.found.push(mistake);
         }

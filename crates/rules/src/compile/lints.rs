@@ -104,8 +104,8 @@ impl PolicyCompiler<'_> {
         }
     }
 
-    /// Warns about rules that add to a prefix list. A caller could send one character to list every value
-    /// that starts with it.
+    /// Warns about rules that add to a prefix list. If a caller sends a one-character value and a rule adds
+    /// it, the list matches every value that starts with that character.
     fn check_prefix_lists(&mut self) {
         let lists =
             self.definition.lists.0.iter().filter(|(_, list)| list.get_ref().0.matching == Matching::Prefix);

@@ -72,7 +72,8 @@ impl PolicyCompiler<'_> {
                 Ok(input) => inputs.push(input),
                 Err(error) => self.diagnostics.error_in_text(input.span(), error.at, error.message),
             }
-            // Misordered inputs still produce scores, so the problem would otherwise go unnoticed.
+            // Warn about misordered inputs. The model still produces scores for them, so the problem is easy
+            // to miss.
             let trained = model.input_names.iter().take(model.inputs).position(|name| name == text);
             if let Some(trained) = trained.filter(|trained| *trained != position) {
                 let (here, there) = (position + 1, trained + 1);

@@ -37,7 +37,7 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
         let message = "a name or expression would be parsed differently after the schema is stored";
         return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
-    // Otherwise, permission to deploy rules could be escalated to administrator privileges.
+    // If packs could declare these objects, a user who may deploy rules could gain administrator privileges.
     if !(declared.roles.is_empty() && declared.tasks.is_empty() && declared.packs.is_empty()) {
         let message = "a pack cannot declare roles, tasks or other packs; send them to the server as DDL";
         return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
@@ -79,7 +79,8 @@ pub fn has_same_schema(pack: &PackDef, active: &PackDef) -> bool {
 
 /// Returns the declarations that the active version has applied, which deploying `next` must not repeat.
 pub fn applied_declarations(data: &Catalog, active: &PackDef, next: &PackDef) -> Declarations {
-    // A rules-only change after a rollback must not alter tables. The user may not even have that permission.
+    // If `next` changes only rules, deploying it must not alter tables, even after a rollback. The user may
+    // lack permission to alter them.
     let Some(rolled_back) = active.text(TABLES_FILE).filter(|_| !has_same_schema(next, active)) else {
         return declarations(data, Declarations::new(), Some(active));
     };
@@ -103,7 +104,8 @@ pub fn skipped_declarations(data: &Catalog, pack: &PackDef, active: Option<&Pack
 }
 
 /// Merges `first` with the active pack's declarations, and drops objects that no longer exist in `data`. On a
-/// conflict, `first` wins, except for the pack's procedure topics, which deliver events to the rules.
+/// conflict, `first` wins. However, entries of `first` are ignored for topics that the active pack owns and
+/// that execute a procedure, because those topics deliver events to the rules.
 fn declarations(data: &Catalog, mut first: Declarations, active: Option<&PackDef>) -> Declarations {
     let mut declared = declarations_of(active.map_or("", schema_of));
     for topic in active.into_iter().flat_map(owned_topics).filter_map(|name| data.topic(&name)) {
@@ -148,7 +150,8 @@ pub fn declaration_keys(pack: &PackDef) -> impl Iterator<Item = String> {
     declarations_of(schema_of(pack)).into_keys().chain(keys_of_policy_topics(pack))
 }
 
-/// The attachment that lists the topics that a pack owns as JSON, if they differ from those it declares.
+/// The attachment with a JSON list of the topics that a pack owns. It exists only if these differ from the
+/// topics that the pack declares.
 const TOPICS_FILE: &str = "@topics.json";
 
 /// Returns whether the catalog contains an identical pack, ignoring topic ownership.

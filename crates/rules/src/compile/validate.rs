@@ -212,7 +212,7 @@ impl PolicyCompiler<'_> {
         at: usize,
     ) {
         let table = self.context.catalog.table(table);
-        // Do not warn about a column without a source if it may already have been reported as an error.
+        // After any error, skip columns without a source, because that error may already have reported them.
         let has_errors = self.diagnostics.all().iter().any(|found| found.is_error);
         for (column, source) in table
             .columns

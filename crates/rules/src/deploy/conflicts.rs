@@ -1,8 +1,8 @@
 //! Detects packs that compile but conflict with other packs or tables.
 //!
 //! A deployment or DDL statement that introduces a conflict is rejected. Startup tolerates existing
-//! conflicts, because an earlier release may have accepted them, but it still rejects a new pack that has a
-//! mistake.
+//! conflicts, because an earlier release may have accepted them. Even at startup, a new pack is rejected if
+//! it has a *mistake*: a construct that compiles but would not behave as written.
 
 use crate::{
     CompiledCatalog, Diagnostic, PackError, PackProcedures, SCHEMA_FILE,
@@ -201,8 +201,8 @@ fn procedure_conflict<'a>(policy: &'a Policy, custom_policies: &[&Policy]) -> Op
     Some(Conflict { subject: &policy.trigger.procedure, message })
 }
 
-/// Detects a change to a history's time column. Unless the table stores a policy's events, its first index
-/// determines that column.
+/// Detects a change to a history's time column. For a table that stores no policy's events, the time column
+/// comes from the table's first index, so changing indexes can change it.
 fn time_column_conflict<'a>(
     policy: &'a Policy,
     before: &Catalog,

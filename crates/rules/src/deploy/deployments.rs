@@ -27,12 +27,12 @@ use tollgate_procedures::{
 use tollgate_schema::{catalog::PackDef, ddl};
 use tollgate_storage::{Store, typed::Access};
 
-/// The limit on returned history entries. It applies separately to entries that change decisions and to all
-/// others.
+/// The limit on returned history entries. Deployments, rollbacks and demotions share one such limit, and all
+/// other entries share a second one.
 const HISTORY_MAX: usize = 500;
 
 /// The pseudo pack name under which proposed files are stored for the approver. It is not a valid pack name,
-/// so a rollback cannot select them.
+/// so a rollback cannot activate unapproved files.
 pub const PROPOSALS: &str = "@proposals";
 
 message! {

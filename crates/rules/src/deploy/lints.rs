@@ -78,7 +78,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
                 };
                 warn(in_file.or_else(in_rule).unwrap_or((file, text, name.span().start)), message);
             };
-            // A `[let]` is compiled once per delay, so deduplicate its warnings.
+            // A `[let]` is compiled once for each distinct `after` delay, so deduplicate its warnings.
             let mut reported = BTreeSet::new();
             let mut warn_once = |expression: &str, message: String| {
                 if reported.insert((expression.to_string(), message.clone())) {
@@ -388,8 +388,8 @@ fn lint_operands(
 
 /// Returns a warning if an action column is compared with `text`, but no policy produces that action.
 ///
-/// `compared` holds the valid actions that the same rows are tested for. If there are any, `text` is assumed
-/// to refer to rows written by earlier rules, unless it looks like a typo.
+/// `compared` holds the valid actions that the same rows are also tested for. If it is not empty, `text` is
+/// probably an action from an earlier version of the rules, so it is reported only if it looks like a typo.
 fn lint_action(text: &str, actions: &BTreeSet<&str>, compared: &BTreeSet<&str>) -> Option<String> {
     if actions.is_empty() || actions.contains(text) {
         return None;

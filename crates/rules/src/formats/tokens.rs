@@ -121,8 +121,8 @@ pub fn masked(event_table: &EventTable, reason: String) -> String {
     if event_table.tokens.is_empty() { reason } else { mask(&reason) }
 }
 
-/// Masks runs of six or more digits, with or without separators. Parsers quote invalid input before its
-/// column is known.
+/// Masks runs of six or more digits, with or without separators. All such runs are masked, because a parser
+/// may quote invalid input without knowing whether it belongs to a tokenized column.
 fn mask(reason: &str) -> String {
     static NUMBER: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"[0-9]([ +./()-]*[0-9]){5,}").expect("the regex is valid"));

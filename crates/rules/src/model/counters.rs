@@ -71,8 +71,8 @@ pub struct PolicyStats {
     pub(crate) declines: Vec<Declines>,
 }
 
-/// The number of most-declined customers that a guard ignores. Otherwise, an attacker could disable a rule by
-/// retrying.
+/// The number of most-declined customers whose declines a guard ignores. If they counted, an attacker could
+/// get a rule demoted by repeatedly sending events that it declines.
 const HEAVIEST_CUSTOMERS: usize = 10;
 
 /// The number of declined events that a rule matched, per customer. The map key is a hash of the customer

@@ -23,7 +23,7 @@ pub(crate) enum TimeMode {
     /// The caller's timestamp.
     #[default]
     Event,
-    /// The transaction's timestamp. The caller's is validated, but cannot move a window.
+    /// The transaction's timestamp. The caller's timestamp is validated, but does not affect windows.
     Arrival,
     /// The caller's timestamp, however old it is.
     Replay,

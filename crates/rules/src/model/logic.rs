@@ -53,8 +53,8 @@ impl RuleLogic {
         self.side_effects().any(SideEffect::is_reward)
     }
 
-    /// Returns whether a rule may be suppressed or demoted. Muting must not make a decision stricter or
-    /// bypass a final rule.
+    /// Returns whether a rule may be *muted*, that is, suppressed for a customer or demoted by a guard.
+    /// Muting must not make a decision stricter or bypass a final rule.
     pub(crate) fn may_mute(&self, rule: &Rule) -> bool {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
         let only_rewards = !self.is_adverse(rule)

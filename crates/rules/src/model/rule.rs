@@ -28,8 +28,8 @@ pub struct Rule {
 }
 
 impl Rule {
-    /// Picks the rule whose action applies, when used to fold over the matched rules. The first rule with the
-    /// highest precedence wins.
+    /// Returns whichever of `current` and `next` determines the action. Folding this over the matched rules
+    /// yields the first rule with the highest precedence among those that have an action.
     #[inline(always)]
     pub(crate) fn deciding<'r>(current: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
         let wins = next.action.is_some() && current.is_none_or(|other| other.precedence < next.precedence);

@@ -108,8 +108,9 @@ pub struct Schedule {
 const HOUR_US: i64 = 3_600_000_000;
 
 impl Schedule {
-    /// Returns the start of the period that contains `now_us`. Long periods use local time, so that each day
-    /// has one run. Short periods use UTC, so that a repeated hour runs twice.
+    /// Returns the start of the period that contains `now_us`. Periods longer than an hour use local time, so
+    /// that a daily schedule runs once a day even when daylight saving time changes. Other periods use UTC,
+    /// so that runs continue during the hour that repeats when clocks go back.
     pub fn period_us(&self, now_us: i64) -> i64 {
         let local_us = now_us + self.zone.as_ref().map_or(0, |zone| zone.offset_us(now_us));
         (if self.is_short() { now_us } else { local_us })

@@ -1,6 +1,6 @@
-//! Thread-local buffers that are reused across decisions. The allocator cycles through its free blocks, so a
-//! dozen allocations per decision would evict useful data from the CPU caches. Only capacity is reused, never
-//! contents.
+//! Thread-local buffers that are reused across decisions. Without them, each decision would make about a
+//! dozen allocations. The allocator returns different blocks each time, which would evict useful data from
+//! the CPU caches. Only capacity is reused, never contents.
 
 use super::stored_decision::IdentifiedDecision;
 use crate::model::Texts;

@@ -58,8 +58,8 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         Procedure::new(&policy.trigger.procedure, policy.event.parameters.clone(), kind, code);
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
-    // Restarting a slow multi-partition call would not help other calls, because it always holds all
-    // partitions.
+    // Mark multi-partition calls as bounded so that slow ones are not restarted. A restart would not help
+    // other calls, because the restarted call would hold all partitions again.
     procedure.is_bounded = !policy.trigger.is_local;
     procedure
 }

@@ -83,8 +83,9 @@ impl Guard {
     }
 }
 
-/// Returns the names of the rules that are new, changed or demoted, and can be muted. Established rules are
-/// never guarded, because an attack would demote the rules that stop it.
+/// Returns the names of the rules that can be guarded: those that are new, changed or demoted, and for which
+/// `may_mute` is true. Established rules are never guarded. If they were, the spike in declines during an
+/// attack would demote the very rules that stop the attack.
 pub(crate) fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'p str> {
     let before = active.get(&policy.id.pack, &policy.id.name).into_iter().flat_map(|known| {
         known
@@ -218,8 +219,9 @@ impl GuardMonitor {
         self.carried_decisions + self.policy.stats.counters.decisions() - self.decisions
     }
 
-    /// Returns the rule with the most declines among those that exceeded their guards. The others may only
-    /// have matched the same events.
+    /// Returns the rule with the most declines among those that exceeded their guards. Only one rule is
+    /// returned, because the others may have exceeded their guards merely by matching events that this rule
+    /// declined.
     pub fn check(&mut self, now_us: i64) -> Option<Breach> {
         let policy = &self.policy;
         let declines: Vec<_> = policy.stats.declines.iter().map(Declines::totals).collect();

@@ -1,6 +1,7 @@
 //! Out-of-order events. An event that arrives after newer events of its entity is counted at its own
-//! timestamp. The decisions on the newer events stand, but an alert reports each one that would have differed
-//! under the current rules, lists and ledgers.
+//! timestamp. The decisions on the newer events are not changed. Instead, they are reevaluated with the
+//! current rules, lists and ledgers, and an alert reports each decision that would have differed if the late
+//! event had arrived on time.
 
 use super::{
     buffers::Buffers,

@@ -219,8 +219,8 @@ impl Ledger {
             LedgerKind::Tag => i64::from(
                 !expiring_after(now_us + new.duration_us / 100 * 99).any(|entry| is_active(&entry, now_us)),
             ),
-            // Entries that expire soon do not count toward the cap. Otherwise, a new offense would go
-            // unrecorded, and the balance would drop to zero when they expire.
+            // Entries that expire soon do not count toward the cap. If they did, a new offense by a holder at
+            // the cap would go unrecorded, and the balance would soon drop to zero despite that offense.
             LedgerKind::Penalty => {
                 self.max_points
                     - expiring_after(now_us + new.duration_us / 2)

@@ -6,8 +6,9 @@ use crate::model::{ObservedEvent, Rule, RuleLogic, in_same_table, is_before};
 use std::collections::BTreeMap;
 use tollgate_cel::ExpressionId;
 
-/// Returns the overflowing conditions to treat as matches. Among actions and among the rows of a first-hit
-/// table, a lenient rule could hide a stricter one, so only the strictest are returned.
+/// Returns the overflowing conditions to treat as matches. Only one action applies, and only one row of a
+/// first-hit table, so treating a lenient rule as a match could hide a stricter rule. Where rules compete in
+/// this way, only the strictest are returned.
 #[cold]
 pub(crate) fn overflow_hits(
     logic: &RuleLogic,

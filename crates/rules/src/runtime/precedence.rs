@@ -28,7 +28,8 @@ impl Resolution<'_> {
     }
 
     /// Returns whether a matched rule's side effects apply. They are skipped for waived rules, and for
-    /// `allow` rules that a final rule overrules. They still apply for a plain rule that is only overruled.
+    /// `allow` rules that a final rule overrules. They still apply for a plain rule that is overruled but not
+    /// waived.
     pub(crate) fn allows_side_effects(self, rule: &Rule) -> bool {
         match rule.precedence {
             Precedence::Plain => !self.is_waived(rule),

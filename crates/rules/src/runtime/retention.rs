@@ -92,7 +92,8 @@ pub struct DecisionRetention<'a> {
     store: &'a Store,
     kind: RecordKind,
     decisions: TableId,
-    /// `None` while the registry lags behind a schema change. Nothing expires until it catches up.
+    /// `None` if the policies have not yet been recompiled after a schema change. Nothing expires until they
+    /// are.
     policies: Option<Vec<&'a Policy>>,
     /// The shortest TTL among the policies' tables, in microseconds.
     shortest_us: i64,
@@ -131,8 +132,9 @@ impl<'a> DecisionRetention<'a> {
     /// Returns whether a row expired before `cutoff_us`, in microseconds since the Unix epoch.
     pub fn has_expired(&self, row: RowRef<'_>, cutoff_us: i64) -> bool {
         let Some(policies) = &self.policies else { return false };
-        // The TTL scan visits every row repeatedly, so first check two timestamps in the fixed part. As a
-        // result, a row written long after its event expires late if the TTL was shortened.
+        // The TTL scan visits every row repeatedly, so start with a cheap check of the row's write time and
+        // stored expiry time. This check ignores the event time. If the TTL is shortened, a row that was
+        // written long after its event may therefore outlive the event's row.
         let may_have_expired =
             |at_us: i64, expires_us: i64| expires_us.min(at_us.saturating_add(self.shortest_us)) < cutoff_us;
         let decision_has_expired = |row: TollgateDecisionsRef<'_>| {

@@ -161,8 +161,9 @@ fn entry_id(
     entity: usize,
     ledger: &Ledger,
 ) -> Result<DecisionId, Abort> {
-    // Event IDs are unique only within a partition, so the hash needs a qualifier. Other entities use the
-    // partition number, because a reader of a merchant's ledger could brute-force a customer key.
+    // Event IDs are unique only within a partition, so the hash also includes the customer key. For ledgers
+    // of other entities, such as merchants, it includes the partition number instead. Otherwise, anyone who
+    // can read those ledgers could recover the customer key from an entry ID by brute force.
     let (entity, customer) = (&policy.sources.entities[entity], &decision.event[policy.event.home]);
     let home = partitions.index_of(customer);
     let cause = match entity.is_home {

@@ -38,8 +38,8 @@ const VERSION: i8 = 1;
 /// The reserved column hash that identifies the extras among the event's values.
 const EXTRAS_HASH: [u8; HASH_BYTES] = [0; HASH_BYTES];
 
-/// Optional data that most decisions lack. It is encoded as an extra event value, which older servers skip
-/// like a dropped column, so an upgrade can be rolled back.
+/// Optional data that most decisions lack. It is encoded as an extra event value. Older servers treat that
+/// value as a dropped column and skip it, so an upgrade can be rolled back.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DecisionExtras<'a> {
     /// Rules that matched but had no effect, because they were suppressed or demoted.

@@ -28,7 +28,8 @@ impl SystemTables {
         store.prefetch_key(self.table_id(TollgateDecisions::ID), tag);
     }
 
-    /// Encodes a decision directly into its row. The generated row type would copy it twice.
+    /// Encodes a decision directly into its row. Inserting it through the generated row type would copy the
+    /// encoded bytes twice.
     pub(crate) fn insert_decision(
         &self,
         store: &mut Store,

@@ -133,7 +133,8 @@ impl<'a> Archive<'a> {
             let Some((file, offset, crc)) = parse_piece_name(name) else { continue };
             let empty = || StoredFile { name: file.to_string(), mark: 0, pieces: Vec::new() };
             let stored = files.entry(file.to_string()).or_insert_with(empty);
-            // A corrupt piece must be copied again in full, so no leftover piece may replace it.
+            // A corrupt piece must be copied again in full, so a piece left by an interrupted backup must not
+            // take its place.
             let is_next = stored.bytes() == offset && !has_corrupt_piece(stored);
             let content = if is_next { self.target.get(name)? } else { continue };
             if crc32c::crc32c(&content) == crc && !content.is_empty() {

@@ -59,7 +59,8 @@ pub fn run(
 ) -> Result<BackupSummary> {
     let mut archive = Archive::open(target)?;
     archive.ensure_valid_manifests()?;
-    // Manual and continuous backups would delete each other's not-yet-referenced pieces.
+    // If manual and continuous backups shared a target, each would delete pieces that the other has uploaded
+    // but not yet listed in a manifest.
     ensure!(
         archive.backups().last().is_none_or(|newest| newest.member.is_none()),
         "{} is used for a node's continuous backup ([backup]); use a different directory or prefix",

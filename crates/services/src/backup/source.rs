@@ -147,7 +147,8 @@ fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>
         let Some((group, index)) = snapshot::parse_file_name(&name) else { continue };
         match disk.open(&directory.join(&name)) {
             Ok(file) => found.push(SnapshotFile { group, index, file }),
-            // A newer snapshot replaced it. The caller checks whether the remaining ones suffice.
+            // The file was deleted because a newer snapshot replaced it. The caller checks whether the
+            // remaining snapshots suffice.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => return Err(error).with_context(|| format!("cannot open {name}")),
         }

@@ -88,8 +88,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the entries of a log record that the restore includes. `start_records` is the result of the
-    /// method of the same name.
+    /// Returns the entries of a log record that the restore includes. Pass the result of
+    /// `Plan::start_records` as `start_records`.
     pub fn entries(&self, start_records: &[GroupAppend], parts: &[GroupAppend]) -> Vec<GroupAppend> {
         let within = |part: &GroupAppend| {
             let start =
@@ -264,7 +264,7 @@ impl PartitionTimeline {
             self.origin.get_or_insert_with(|| start.clone());
             self.start_index = self.start_index.max(start.index);
         }
-        // A vote from after the target time is safe to use because terms only increase.
+        // Restoring a Raft vote that was cast after the target time is safe, because terms only increase.
         if part.has_vote() {
             self.vote = part.reset_keeping_vote(LogStart::default());
         }

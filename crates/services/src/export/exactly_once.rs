@@ -76,7 +76,8 @@ impl ExactlyOnce {
         while !stop.is_stopped() {
             let Err(cause) = self.session(stop) else { break };
             self.partition_export.restart();
-            // A stalled former leader may fence this node before it notices that it was deposed.
+            // In a cluster, being fenced is not fatal: a stalled former leader that has not yet noticed
+            // losing its leadership may fence this node's producer.
             let is_transient = self.caller.node.is_in_cluster && matches!(cause, ExportError::Fenced(_));
             if cause.is_fatal() && !is_transient {
                 return self.partition_export.stats.mark_stopped(&cause.to_string());

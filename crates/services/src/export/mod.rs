@@ -91,7 +91,8 @@ impl SchemaDependent for ExportedStreams {
     fn check(&self, registry: &Registry) -> Result<(), String> {
         let checked = check(&self.0.exports(), registry.catalog());
         checked.map_err(|error| format!("this change would break a configured export: {error:#}"))?;
-        // This node's configuration may lack the target of an export that another leader would run.
+        // Also check the tables that only other nodes can export. This node's configuration may lack the
+        // target of an export, but another node runs that export when it becomes the leader.
         match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
             Some(name) => {
                 Err(format!("{name} is exported; remove it from the configuration of all nodes first"))

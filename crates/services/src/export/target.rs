@@ -162,8 +162,8 @@ pub(super) struct TopicSpec<'a> {
     pub(super) is_compacted: bool,
 }
 
-/// Creates missing topics and returns a description of any failures. They are not errors, because the topics
-/// may exist anyway.
+/// Creates missing topics and returns a description of any failures. A failure to create a topic is not
+/// returned as an error, because the topic may already exist.
 pub(super) fn create_topics(
     caller: &Caller,
     config: &ClientConfig,

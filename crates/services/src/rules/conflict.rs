@@ -16,7 +16,7 @@ const REPORTED_MAX: usize = 40;
 
 /// The synchronization state of the local copy that is being deployed.
 pub struct WorkingCopy {
-    /// The rulesets that it was deployed as or pulled from, oldest first.
+    /// The rulesets recorded each time this copy was deployed or pulled, oldest first.
     pub bases: Vec<Ruleset>,
     /// Turns a conflict into a warning.
     pub force: bool,
@@ -51,7 +51,8 @@ impl WorkingCopy {
         let lost = run_in_background(compare).await?;
         let deployed = history.iter().rev().filter(|line| line.activates_ruleset());
         let unseen: Vec<_> = deployed.take_while(|line| Some(Ruleset(line.ruleset)) != base).collect();
-        // Without a base, as in a fresh checkout, local edits cannot be distinguished from remote ones.
+        // A fresh checkout has no base ruleset, so its local edits cannot be distinguished from changes made
+        // on the server. In that case, infer a conflict from the deployment history.
         let is_by_other =
             unseen.first().is_some_and(|line| line.author.is_some() && line.author != self.author);
         let (was_changed, removes) = (unseen.len() > 1, lost.iter().any(|it| it.after.is_none()));

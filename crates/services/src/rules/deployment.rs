@@ -145,8 +145,8 @@ impl DeployRequest {
         Deployment { author: self.author.clone(), note: self.note.clone(), ..Deployment::new(pack, kind) }
     }
 
-    /// Reads the deployment history. It also pins the active ruleset, because another deployment would
-    /// invalidate any decision based on that history.
+    /// Reads the deployment history. Also sets `expected_ruleset` to the active ruleset if it is unset, so
+    /// that this request fails if another deployment makes the history outdated.
     async fn history(
         &mut self,
         service: &RulesService,
@@ -197,7 +197,8 @@ impl DeployRequest {
         let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
         let mut overwritten = None;
-        // An approval cannot conflict: its proposal was checked, and any later deployment voids a proposal.
+        // A request that approves a proposal needs no conflict check. The proposal was checked when it was
+        // submitted, and any deployment since then would have voided it.
         if !service.change_control.requires_four_eyes() {
             overwritten = self.check_conflicts(service, &pack).await?;
         } else if let Approval::Missing { mut warnings } = self.check_approval(service, &pack).await? {
@@ -231,7 +232,8 @@ impl DeployRequest {
             warnings.extend(has_older_files.then(|| NEWER_FILES.to_string()));
             if !mismatched_nodes.is_empty() && policies.of_pack(&pack.name).any(|policy| policy.has_tokens())
             {
-                // After a failover, tokens would no longer match existing history or list entries.
+                // If one of these nodes became the leader, its tokens would not match existing history or
+                // list entries.
                 return Err(SchemaRejection::User(format!(
                     "the pack uses tokens, but these nodes do not have the leader's token_key_file: {}; \
                      configure the same key on all nodes first",
@@ -262,8 +264,8 @@ impl DeployRequest {
         Ok(Receipt { ruleset, is_proposal: false, warnings: outcome? })
     }
 
-    /// Rejects a pack that would overwrite unseen changes. Reading the history pins the active ruleset, so
-    /// the deployment fails if another one commits after this check.
+    /// Rejects a pack that would overwrite changes that its author has not seen. Reading the history sets
+    /// `expected_ruleset`, so this deployment fails if another deployment commits after the check.
     async fn check_conflicts(
         &mut self,
         service: &RulesService,

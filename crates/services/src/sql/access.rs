@@ -33,7 +33,8 @@ pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> 
     caller.require(Permission::Sql, "modify rows with SQL")?;
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;
-    // With masking, the statement would write masked values, and its conditions would match unexpected rows.
+    // Writes that involve personal columns require PERSONAL. If they ran on masked data instead, they would
+    // store masked values, and their conditions would match unexpected rows.
     let Some(table) = tables.into_iter().find(|table| Mask::of(catalog, *table).is_some()) else {
         return Ok(());
     };
@@ -50,7 +51,7 @@ pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<T
 }
 
 /// Audits a transaction's reads and inserts, and returns the audit subject for its updates and deletes, if
-/// any. Inserts are only counted because of their volume.
+/// any. Inserts are too frequent to log individually, so the audit log only counts them.
 pub(super) fn audit_writes(caller: &Caller, catalog: &Catalog, writes: &[Write]) -> Option<String> {
     let mut changed = BTreeSet::new();
     for write in writes {

@@ -273,7 +273,8 @@ async fn attempt(
                 None => write::run(job, writes).await,
             },
         };
-        // The outcome of a submitted write is reported even after a revocation.
+        // The outcome of a submitted write is reported even if the caller's permissions have since been
+        // revoked.
         let is_submitted = writes && !matches!(outcome, Err(Reason::Statement(_)));
         let outcome =
             if is_submitted { outcome } else { caller.check_revoked().map_err(Reason::from).and(outcome) };

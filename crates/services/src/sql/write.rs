@@ -61,8 +61,9 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementRes
     }
 }
 
-/// Rejects a resubmitted script that has already committed, unless its only transaction comes first. A query
-/// that precedes the write would otherwise see its effects.
+/// Rejects a script that is resubmitted after a failover and has already committed a write, unless the script
+/// has a single transaction and no query before it. Running such a query again would wrongly show the effects
+/// of the committed write.
 pub(super) fn check_resumable(groups: &[Group]) -> Result<(), Reason> {
     if forwarded::has_committed() && !matches!(groups, [Group::Write(_)] | [Group::Write(_), Group::Read(_)])
     {

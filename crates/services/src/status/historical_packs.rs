@@ -1,5 +1,6 @@
-//! Loads the packs of earlier rulesets from the database. Their exposures are cached, so that a page polled
-//! every second does not recompile them each time.
+//! Loads the packs of earlier rulesets from the database. Each policy's exposure, which records the outputs
+//! that derive from personal columns, is cached so that a console page that polls every second does not
+//! recompile the packs each time.
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
@@ -7,8 +8,8 @@ use std::sync::Arc;
 use tollgate_node::calls::{CallError, router::CallRouter, system};
 use tollgate_rules::{Exposure, HistoricalPack, casework::decisions::RulesetFind, model::Ruleset};
 
-/// Cache capacity. The cache is cleared when it is full, so this exceeds the number of decisions in one
-/// response.
+/// Maximum number of cached rulesets. A full cache is cleared entirely, so the limit is higher than the
+/// number of decisions in one response, each of which may use a different ruleset.
 const RULESETS_MAX: usize = 4096;
 
 /// Loads and compiles a stored ruleset, then applies `work` to it on a blocking thread.

@@ -72,7 +72,8 @@ impl Accumulator {
             }
             (_, state, _) => {
                 *state = State::Datum(value.clone());
-                // A later minimum or maximum may be longer.
+                // Reserve the maximum size of a small value, because a longer string may later replace this
+                // minimum or maximum.
                 let may_grow = matches!(value, Datum::Text(_) | Datum::Binary(_));
                 return Ok(if may_grow { Datum::SMALL_BYTES_MAX } else { 0 });
             }

@@ -32,13 +32,14 @@ pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>
         let context = &mut Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
         expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
     };
-    // A failed call is not charged for its partial result, so assume the worst case.
+    // A function call that fails does not report the work it has done, so charge the maximum.
     let has_failed_call = value.is_none() && matches!(expr, Expr::Call(..));
     budget.spend(steps.max(if has_failed_call { FOLDING_STEPS_MAX } else { 0 })).map(|()| value)
 }
 
 impl Expr {
-    /// Evaluates the expression. The charge covers comparing, hashing or copying the value once.
+    /// Evaluates the expression, and charges the budget enough for the caller to compare, hash or copy the
+    /// value once.
     #[inline]
     pub(crate) fn value(&self, context: &mut Context<'_>) -> Result<Datum> {
         let datum = match self.as_datum(context) {

@@ -189,7 +189,7 @@ impl<'a> Context<'a> {
 }
 
 impl Node {
-    /// Pushes this node's rows to `sink`. Returns `Flow::Stop` only if the sink did.
+    /// Pushes this node's rows to `sink`. Returns `Flow::Stop` only if `sink` returned `Flow::Stop`.
     pub(crate) fn run(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
         context.budget.spend(1)?;
         stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || self.run_operator(context, sink))

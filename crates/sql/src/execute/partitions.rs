@@ -107,8 +107,9 @@ impl Context<'_> {
         self.partition_cursor.partition = Some(partition);
         let Partitions::Sequential(source) = self.partitions else { return Ok(()) };
         let (mut snapshot, mut tables) = (source.freeze(partition)?, tables(input, false));
-        // A slice can contain rows that are newer than the snapshot. An inner join just omits them, but an
-        // outer join would wrongly report them as unmatched, so it cannot use slices.
+        // A slice can contain rows that are newer than the snapshot of the other tables. An inner join just
+        // omits such rows if they have no match, but an outer join would wrongly report them as unmatched.
+        // Plans with an outer join therefore do not use slices.
         let mut has_outer_join = false;
         input.visit(&mut |node| {
             has_outer_join |= matches!(node, Node::Join { kind, .. } if *kind != JoinKind::Inner);

@@ -87,7 +87,7 @@ pub(super) struct PartialGroups<'p> {
     first_row_bytes: Vec<u8>,
     /// Partial aggregates, indexed by subtotal and then by group.
     partials: Vec<Vec<PartialAggregate>>,
-    /// Scratch buffer with one entry per row of the current page, as are `keys` and `row_groups`.
+    /// `column`, `keys` and `row_groups` are scratch buffers with one entry per row of the current page.
     column: Vec<i64>,
     keys: Vec<u64>,
     row_groups: Vec<u32>,

@@ -23,8 +23,8 @@ type Code = dyn Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync;
 /// implementation.
 type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datum>);
 
-/// A built-in function that charges the budget itself. The others are charged by the size of their arguments
-/// and result, so their work must be proportional to that.
+/// A built-in function that charges the budget for its own work. A plain `Entry` is charged only for the size
+/// of its arguments and result, so its work must be proportional to that size.
 type MeteredEntry = (&'static str, &'static str, fn(&[Datum], &mut Budget<'_>) -> Result<Datum>);
 
 const ENTRIES: [&[Entry]; 4] = [number::ENTRIES, text::ENTRIES, time::ENTRIES, array::ENTRIES];

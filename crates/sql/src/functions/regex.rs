@@ -121,7 +121,8 @@ impl Regex {
         Ok(found.map(|_| Captures(slots.map(|slot| slot.map_or(UNSET, |offset| offset.get() as u32)))))
     }
 
-    /// Returns the match after one that ended at `end`. An empty match at that offset is skipped.
+    /// Returns the next match, given that the previous match ended at `end`. An empty match at that offset is
+    /// skipped.
     pub(super) fn next(&self, text: &str, end: usize, budget: &mut Budget<'_>) -> Result<Option<Captures>> {
         match self.simulate(text, end, budget)? {
             Some(found) if found.whole().end == end => self.simulate(text, end + 1, budget),

@@ -257,7 +257,8 @@ impl Optimizer<'_> {
             scan.placement = Placement::Key(key.other.into_owned());
         }
         let (access, satisfied) = self.access(scan, &conditions);
-        // An index orders rows by its remaining columns, and equal entries by their location.
+        // An index scan returns rows ordered by the remaining index columns and then by storage location.
+        // Either order could reveal information about a masked column.
         scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));

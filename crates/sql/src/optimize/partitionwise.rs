@@ -26,8 +26,8 @@ impl Optimizer<'_> {
         }
     }
 
-    /// Searches along the first inputs, which run only once. `scans` is the number of partitioned scans in
-    /// the whole query.
+    /// Wraps the topmost eligible subplan. The search descends only into the first input of each node,
+    /// because that input runs only once. `scans` is the number of partitioned scans in the whole query.
     fn wrap(&self, node: &mut Node, scans: usize) {
         if let Some(Locality { caches, .. }) = self.locality(node).filter(|found| found.scans == scans) {
             *node = Node::Partitionwise { input: Box::new(std::mem::replace(node, Node::unit())), caches };

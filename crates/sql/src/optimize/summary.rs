@@ -52,7 +52,8 @@ impl Optimizer<'_> {
         }
         let read: Slots = readers.iter().flat_map(|expr| expr.slots()).collect();
         let keys = columns.iter().filter(|load| read.contains(&load.slot)).map(|load| key(*load, &readers));
-        // Each key takes at least a byte, so nine are already too many.
+        // The keys must fit into 64 bits and each takes at least 8, so nine keys are enough to fail the size
+        // check below.
         let keys: Vec<SummaryKey> = keys.take(9).collect::<Option<_>>()?;
         if keys.iter().map(|key| key.bits).sum::<u32>() > u64::BITS {
             return None;
@@ -95,8 +96,8 @@ fn key(load: Load, readers: &[&Expr]) -> Option<SummaryKey> {
     Some(SummaryKey { load, period, bits })
 }
 
-/// Returns the longest period within which `expr` is known to be constant as the timestamp in slot `time`
-/// varies.
+/// Returns the longest period to which the timestamp in slot `time` can be truncated without changing the
+/// value of `expr`. Returns `None` if no such period is known.
 fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
     let unit = |word: &Datum| UNITS[word.integer() as usize];
     let call = if let Expr::Call(function, arguments) = expr {

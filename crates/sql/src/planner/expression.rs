@@ -22,7 +22,7 @@ const FOLDED_BYTES_MAX: usize = 1_024;
 impl<'a> Planner<'a> {
     pub(super) fn expr(&mut self, expr: &'a ast::Expr) -> Result<Typed> {
         self.grow(1)?;
-        // Names are resolved by linear search.
+        // Charge for every name in scope, because names are resolved by linear search.
         if !matches!(expr, ast::Expr::Value(_)) {
             self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
         }

@@ -409,13 +409,14 @@ impl<'a> Planner<'a> {
     }
 }
 
-/// Returns the number of nodes in an expression. Copies share a subquery, but it counts for each copy because
-/// traversals visit it each time.
+/// Returns the number of nodes in an expression, including its subqueries. Clones of an expression share
+/// their subqueries, but each clone counts them in full, because traversals visit them once per clone.
 fn size_of_expr(expr: &Expr) -> usize {
     let mut size = 0;
     expr.visit(&mut |expr| {
         size += 1 + match expr {
-            // Copies share their constants, but comparing two expressions reads them.
+            // Large constants add to the size even though clones share them, because comparing two
+            // expressions reads the whole constant.
             Expr::Literal(datum) => datum.bytes() / 1_024,
             Expr::In(_, list) => crate::datum::bytes_of(list) / 1_024,
             _ => expr.subquery().map_or(0, |subquery| subquery.outer.len() + size_of_node(&subquery.node)),

@@ -59,7 +59,8 @@ impl<'a> Planner<'a> {
             E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
                 let (sign, operand) =
                     (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
-                // As in materialized views, only a literal can be a negative zero.
+                // Negate a non-literal FLOAT as `0 - x`, which never produces negative zero. Materialized
+                // views behave the same way.
                 if sign < 0 && operand.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
                     return self.arithmetic(ArithmeticOp::Subtract, Typed::literal(0), operand);
                 }

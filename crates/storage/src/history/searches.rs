@@ -20,7 +20,8 @@ impl HistoryRows {
     pub(crate) fn up_to_each(&self, searches: &[(Probe<'_>, i64)]) -> PerSearch<History<'_>> {
         let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
         searches.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
-        // Match by tag only, because comparing keys would stall on the chunk.
+        // Match by hash tag only, because comparing keys would have to wait for the chunk to load from
+        // memory.
         let heads = searches.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));
         heads.for_each(|head| pages.prefetch_oldest(head));
         let mut chunks: PerSearch<_> = searches.iter().map(|(probe, _)| self.head(*probe)).collect();

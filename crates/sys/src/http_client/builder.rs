@@ -9,7 +9,8 @@ use std::{
     time::Duration,
 };
 
-/// Detects an unreachable host long before the timeout of a large request expires.
+/// Timeout for connecting. It detects an unreachable host long before the overall timeout of a large request
+/// expires.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The kind of server that a client connects to.
@@ -26,7 +27,8 @@ impl Peer {
     pub(super) fn bypasses_proxy(self, url: &Url) -> bool {
         match self {
             Peer::Node => url.is_local(),
-            // Unencrypted credentials meant for this host must not leave it.
+            // A plain HTTP request to this machine must not go through a proxy, which would see its
+            // credentials.
             Peer::Service => url.is_local() && !url.is_https,
         }
     }
@@ -56,7 +58,8 @@ pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::
     Ok(if peer.bypasses_proxy(url) { builder.no_proxy() } else { builder })
 }
 
-/// Unlike reqwest's default configuration, this allows plain HTTP on a system without CA certificates.
+/// Builds a TLS configuration that trusts the system's CA certificates. Unlike reqwest's default
+/// configuration, it allows plain HTTP on a system without CA certificates.
 fn default_tls(url: &Url) -> io::Result<ClientConfig> {
     // Plain HTTP to a remote host may go through a proxy that uses TLS.
     let may_use_tls = url.is_https || !url.is_local();

@@ -78,7 +78,8 @@ impl Url {
         }
     }
 
-    /// Returns whether the host is a loopback or wildcard address, which a proxy would resolve to itself.
+    /// Returns whether the host is a loopback or wildcard address. If a request for such an address were sent
+    /// through a proxy, it would reach the proxy's machine instead of this one.
     pub(super) fn is_local(&self) -> bool {
         match self.host.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(address) => address.to_canonical().is_loopback() || address.is_unspecified(),

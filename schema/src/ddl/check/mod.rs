@@ -113,8 +113,8 @@ impl Builder {
         }
     }
 
-    /// Returns the catalog, after deriving the properties that later statements could still have changed:
-    /// table organization and view partitioning.
+    /// Derives each table's organization and each view's partitioning, and returns the catalog. This is done
+    /// last because both can depend on statements that follow the `CREATE`.
     pub(super) fn finish(mut self) -> Catalog {
         for id in self.base.tables..self.catalog.tables.len() {
             let table = &self.catalog.tables[id];

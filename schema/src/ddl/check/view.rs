@@ -252,7 +252,8 @@ impl<'a> Scope<'a> {
         let ExprKind::Compare { operands, .. } = &condition.kind else { return false };
         let right = self.source.value(&operands[1]).map(|typed| typed.expression);
         let Ok(Expression::Literal(Value::Float(float))) = right else { return false };
-        // The results agree if the converted literal equals the FLOAT and the adjacent values do not.
+        // The view and the query agree if the converted literal is the only value of its type that converts
+        // back to this FLOAT. Checking its two neighbors is enough.
         let neighbors = match self.literal(operands) {
             Ok(Some(Value::BigInt(n))) => [n.saturating_sub(1), n, n.saturating_add(1)].map(|n| n as f64),
             Ok(Some(Value::Decimal(Decimal(n)))) => [n - 1, n, n + 1].map(|n| Decimal(n).to_f64()),

@@ -37,7 +37,7 @@ pub(super) struct UnsupportedObjects {
     functions: Vec<String>,
     /// Procedures, views, indexes and tasks, in upper case.
     others: Vec<String>,
-    /// Tables whose expired rows would migrate to an external target.
+    /// Tables declared with the unsupported `MIGRATE TO` clause.
     migrating: Vec<String>,
 }
 

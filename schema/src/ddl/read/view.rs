@@ -70,7 +70,8 @@ fn materialized_view(
     }
     match tokens.query_mismatch.take() {
         Some(mismatch) if tokens.is_live => return Err(mismatch),
-        // Schema files are read again at every start, and their existing views must stay materialized.
+        // For a schema file, only warn. The file is read again at every start, and an error here would turn
+        // an existing materialized view into a virtual view.
         Some(mismatch) => tokens.warn(name.at, mismatch.message),
         None => {}
     }

@@ -4,8 +4,8 @@ use std::{sync::Arc, time::Instant};
 use tollgate_registry::Registry;
 use tollgate_rules::{Policy, model::Ruleset};
 
-/// Every version of a pack's policies that has been observed as active. Each has its own counters, so no
-/// counts are lost when it is replaced.
+/// Every version of a pack's policies that has been observed as active. Each version has its own hit
+/// counters, so replaced versions are retained to keep their hits in the totals.
 pub(super) struct ActiveRules {
     pack: String,
     versions: Vec<Arc<Policy>>,

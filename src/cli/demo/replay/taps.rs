@@ -47,7 +47,8 @@ pub(super) struct Replayer {
     speed: Option<f64>,
     /// Unix time of minute 0, in milliseconds.
     start_ms: i64,
-    /// The minute of the taps in `waiting`. They are spread evenly over it.
+    /// The recorded minute that the taps in `waiting` belong to. Their send times are spread evenly over that
+    /// minute.
     minute: u32,
     waiting: Vec<Call>,
     /// The first minute in the file and the instant at which its replay started.

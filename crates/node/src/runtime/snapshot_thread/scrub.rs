@@ -37,7 +37,8 @@ impl Snapshots {
         let replication = self.source.replication.clone();
         let (scrub, (committed_index, last_index)) =
             replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
-        // A second snapshot needs a later log entry, which only the leader can append.
+        // A scrubbing member needs two snapshots at different log positions. Only the leader can advance the
+        // log, so it appends an empty block while any member is scrubbing.
         let is_any_scrubbing = |consensus: &Consensus| {
             consensus.unscrubbed_members(scrub.wanted_index).iter().any(|node| node.is_in_progress)
         };

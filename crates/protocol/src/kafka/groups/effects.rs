@@ -30,7 +30,8 @@ pub enum Effect {
         group: String,
         change: u64,
         state: Option<Vec<u8>>,
-        /// Whether the group has members. The first change without members marks when it became empty.
+        /// Whether the group has members. The first change in which this is false marks the time at which the
+        /// group became empty.
         has_members: bool,
     },
 }

@@ -26,7 +26,7 @@ pub(super) enum Phase {
 /// The delay in the first join phase of an empty group, which gives more members time to join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InitialDelay {
-    /// The time by which the delay can still be extended.
+    /// The maximum further extension of the delay.
     pub(super) remaining_ms: u64,
     /// Whether a member has joined since the last extension.
     pub(super) member_added: bool,
@@ -87,8 +87,8 @@ impl Group {
             pending_assignment: None,
             takeovers: Vec::new(),
             generation_floor: 1,
-            // The first reservation need not be persisted, because a group without stored state is never
-            // restored.
+            // The initial range of reserved generations need not be persisted. Reservations only matter when
+            // a group is restored, and a group without stored state is never restored.
             generation_reserved: GENERATIONS_RESERVED,
             pending_reservation: None,
         }

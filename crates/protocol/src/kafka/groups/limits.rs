@@ -43,7 +43,8 @@ pub const GROUP_BYTES_MAX: usize = 448 << 10;
 pub const SESSION_TIMEOUT_MIN_MS: u32 = 6_000;
 pub const SESSION_TIMEOUT_MAX_MS: u32 = 1_800_000;
 
-/// The minimum rebalance timeout. Lower values are raised to this, or the member would miss every rebalance.
+/// The minimum rebalance timeout. Lower values are raised to this minimum, because a member with a shorter
+/// timeout would miss every rebalance.
 pub const REBALANCE_TIMEOUT_MIN_MS: u32 = 1_000;
 
 /// The time that an empty group waits for more members before its first rebalance. This is Kafka's default.
@@ -53,11 +54,12 @@ pub const INITIAL_REBALANCE_DELAY_MS: u32 = 3_000;
 /// this is the only way to detect that it has died. A live client simply joins again.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: u32 = 300_000;
 
-/// The number of generations reserved by each persisted state.
+/// The number of generation numbers that are reserved each time a group's state is persisted.
 ///
-/// Members learn of a generation at the end of the join phase, but it is persisted only when the leader
-/// syncs. To avoid reusing a generation, a restored group resumes after the reserved range. Every sync renews
-/// the reservation, so a separate write is rarely needed.
+/// Members learn of a generation at the end of the join phase, but the generation is persisted only when the
+/// group leader sends SyncGroup. After a crash between the two, the same number could be issued again. To
+/// prevent that, a restored group resumes numbering after the reserved range. Every persisted assignment
+/// renews the reservation, so a separate write is rarely needed.
 pub const GENERATIONS_RESERVED: i32 = 1_024;
 
 /// The configurable limits of the coordinator.

@@ -245,8 +245,8 @@ impl Groups {
         self.deadlines.first().map(|(deadline_ms, _)| *deadline_ms)
     }
 
-    /// Validates a join and creates its group if necessary. Only a request without a member ID can create
-    /// one.
+    /// Validates a join and creates its group if necessary. Only a request without a member ID can create a
+    /// group.
     fn ensure_group(&mut self, request: &JoinGroup) -> Result<(), GroupError> {
         join::check(request, &self.config)?;
         if self.groups.contains_key(&request.group) {

@@ -113,7 +113,8 @@ impl Group {
         }
     }
 
-    /// Returns the next generation. Wrapping around is safe, because no member holds a generation that old.
+    /// Returns the next generation. Wrapping around to 1 is safe, because by then no member still uses the
+    /// earliest generations.
     fn next_generation(&self) -> i32 {
         self.generation.checked_add(1).unwrap_or(1).max(self.generation_floor)
     }

@@ -69,8 +69,8 @@ impl Group {
         Ok(None)
     }
 
-    /// Applies and persists the assignment. Omitted members get an empty one, and unknown members are
-    /// ignored.
+    /// Applies and persists the leader's assignments. A member that is not listed gets an empty assignment,
+    /// and entries for unknown members are ignored.
     fn assign(&mut self, assignments: &[(String, Bytes)], out: &mut Outbox) {
         let by_id: BTreeMap<&str, &Bytes> =
             assignments.iter().map(|(member_id, assignment)| (member_id.as_str(), assignment)).collect();

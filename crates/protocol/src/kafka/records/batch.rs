@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 
 /// The size of the batch header.
 pub(super) const HEADER_BYTES: usize = 61;
-/// The offset from which the batch length is counted, which is that of the leader epoch.
+/// The offset of the leader epoch field. The batch length counts the bytes from this offset onward.
 pub(super) const LENGTH_FROM: usize = 12;
 /// The start of the checksummed range, which extends from the attributes to the end of the batch.
 pub(super) const CHECKED_FROM: usize = 21;

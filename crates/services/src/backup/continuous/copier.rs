@@ -53,7 +53,8 @@ pub(super) struct Copier<'a> {
     /// The number of leading pieces of each file that a retained manifest references. They must not be
     /// merged, because continuity between backups is detected by comparing pieces.
     pinned: BTreeMap<String, usize>,
-    /// The latest backup of this leader epoch, provided that the node's log still continues it.
+    /// The latest backup of this leader epoch. Reset to `None` if the node's files have diverged from that
+    /// backup, or if the node has deleted the backup's last log segment.
     last: Option<Manifest>,
     newest_us: i64,
     /// Names and sizes of the pieces found in the target, used to resume an interrupted first backup.

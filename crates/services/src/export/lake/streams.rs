@@ -141,8 +141,8 @@ impl PartitionFiles {
         Ok(is_written)
     }
 
-    /// Records the export position. If it skips rows that were trimmed before being claimed, they are counted
-    /// as lost, unless they predate the export's first file.
+    /// Records the export position. If the position has jumped over rows that were trimmed before being
+    /// claimed, those rows are counted as lost, unless they predate the export's first file.
     fn record_position(&self, position: u64) {
         let known = self.stats.acknowledged.fetch_max(position, Relaxed);
         if known > 0 && known < position && position <= self.stats.first.load(Relaxed) {

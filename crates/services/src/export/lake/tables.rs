@@ -62,7 +62,7 @@ impl TableExport {
 
     /// Exports each table that has not been exported for this period yet.
     fn write_period(&self, start_us: i64, stop: &StopSignal) -> Result<()> {
-        // Export names cannot contain a slash, so this key cannot collide with one.
+        // Export names cannot contain a slash, so this key cannot collide with the name of an export.
         let name = format!("{}/picture", self.export.name);
         let positions = self.caller.call(0, &ExportList {})?;
         let store = FileStore::open(&self.export, "tables")?;

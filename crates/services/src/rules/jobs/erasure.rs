@@ -89,8 +89,8 @@ impl Job {
             .collect()
     }
 
-    /// Waits until all live nodes have replaced their files. Returns the names of the other nodes, which do
-    /// so when they rejoin.
+    /// Waits until all live nodes have replaced their log and snapshots. Returns the names of the remaining
+    /// nodes, which replace their files when they rejoin.
     fn scrub(&mut self) -> Result<Vec<String>> {
         let service = self.service.clone();
         let failures = || service.board.snapshots.lock().failed;

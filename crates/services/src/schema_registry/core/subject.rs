@@ -17,8 +17,8 @@ pub(super) type Identity = [u8; 32];
 pub(crate) struct Registry {
     pub(super) subjects: BTreeMap<String, Subject>,
     pub(super) schemas: BTreeMap<u32, Arc<StoredSchema>>,
-    /// The lowest ID of each schema. A schema can have several IDs if it was registered by an older release
-    /// that normalized less.
+    /// The lowest ID of each schema. A schema can have several IDs, because older releases assigned separate
+    /// IDs to equivalent spellings of the same schema.
     pub(super) ids: BTreeMap<Identity, u32>,
     pub(super) level: Option<Level>,
     pub(super) levels: BTreeMap<String, Level>,

@@ -191,8 +191,9 @@ impl Generator {
 
     /// Returns a window function call.
     ///
-    /// `may_count_rows` allows functions that distinguish identical rows, such as `ROW_NUMBER`. These are
-    /// ordered by all terms. A query may have only one, because two could break ties differently.
+    /// `may_count_rows` allows functions that distinguish identical rows, such as `ROW_NUMBER`. Their windows
+    /// are ordered by all terms. A query may have only one such function, because two of them could break
+    /// ties differently.
     pub(super) fn window(&mut self, scope: &[Term], kind: Kind, may_count_rows: bool) -> String {
         let partition = match self.one_in(3) {
             true => String::new(),
