@@ -598,11 +598,11 @@ mod tests {
                  PARTITION TABLE {name} ON COLUMN k; CREATE INDEX {name}_at ON {name} (k, at);"
             );
             let policy = format!(
-                "policy = 'judge_{name}'\nevent = {{ table = '{name}', time = 'at' }}\nentities = {{ k = 'k' }}
+                "policy = 'check_{name}'\nevent = {{ table = '{name}', time = 'at' }}\nentities = {{ k = 'k' }}
                  otherwise = {{ action = 'PASS' }}\n[http]\npath = '{path}'"
             );
             let files =
-                [("schema.sql", schema), ("judge.toml", policy)].map(|(n, text)| (n.to_string(), text));
+                [("schema.sql", schema), ("check.toml", policy)].map(|(n, text)| (n.to_string(), text));
             PackDef { name: name.to_string(), files: files.to_vec() }
         };
         let registry = |packs: &[PackDef]| {
@@ -610,11 +610,11 @@ mod tests {
         };
         let error_message =
             |change: Result<(), SchemaChangeError>| change.expect_err("path conflict").to_string();
-        let (a, b) = (pack("a", "/judge"), pack("b", "/judge"));
+        let (a, b) = (pack("a", "/check"), pack("b", "/check"));
         let conflict_message = |owner: &str, newcomer: &str| {
             format!(
-                "pack {newcomer}: judge.toml:6:8: error: policy judge_{owner} of pack {owner} already \
-                 uses path /judge; choose a different path for policy judge_{newcomer} of pack {newcomer}"
+                "pack {newcomer}: check.toml:6:8: error: policy check_{owner} of pack {owner} already \
+                 uses path /check; choose a different path for policy check_{newcomer} of pack {newcomer}"
             )
         };
         let deploy = |running: &Registry, pack| SchemaChange::by_pack(running, pack, 0).map(drop);
@@ -630,7 +630,7 @@ mod tests {
         let new =
             SchemaChange::by_schemas(&both, &Store::new(Arc::default()), CONFIGURED_AT_START, 0).map(drop);
         assert_eq!(error_message(new), conflict_message("a", "b"));
-        let more = registry(&[pack("a", "/judge"), pack("b", "/judge"), pack("c", "/c")]);
+        let more = registry(&[pack("a", "/check"), pack("b", "/check"), pack("c", "/c")]);
         let store = Store::new(both.catalog().clone());
         assert!(
             SchemaChange::by_schemas(&more, &store, CONFIGURED_AT_START, 0)
@@ -640,7 +640,7 @@ mod tests {
         let warnings: Vec<String> = both.path_warnings().collect();
         assert_eq!(
             warnings,
-            ["policy judge_a of pack a is unreachable at /judge because policy judge_b of pack b uses \
+            ["policy check_a of pack a is unreachable at /check because policy check_b of pack b uses \
                  the same path; change one of the paths"]
         );
     }
