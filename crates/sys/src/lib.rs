@@ -10,6 +10,7 @@ pub mod child;
 pub mod clock;
 pub mod clock_guard;
 pub mod crash;
+pub mod feature;
 pub mod http_client;
 pub mod local_socket;
 pub mod logging;
