@@ -62,8 +62,11 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
     assert!(printed(&command(&server, &["user", "list"], ""), true).contains("gate-1  gate"));
     volt(&server, "gate-1");
     kafka(&server, "gate-1");
-    let hash: String =
-        <sha2::Sha256 as sha2::Digest>::digest(PASSWORD).iter().map(|byte| format!("{byte:02x}")).collect();
+    let hash: String = ring::digest::digest(&ring::digest::SHA256, PASSWORD.as_bytes())
+        .as_ref()
+        .iter()
+        .map(|byte| format!("{byte:02x}"))
+        .collect();
     for field in [format!("Password={}", PASSWORD.replace(' ', "+")), format!("Hashedpassword={hash}")] {
         let reply = Exchange::send(
             &server,

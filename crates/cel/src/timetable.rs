@@ -2,8 +2,8 @@
 //! Departure times are not modeled.
 
 use crate::{csv_file, durations};
+use ring::digest::{SHA256, digest};
 use rustc_hash::FxHashMap;
-use sha2::{Digest, Sha256};
 use std::{cmp::Reverse, collections::BinaryHeap, fmt, sync::OnceLock};
 use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY};
 
@@ -51,7 +51,10 @@ impl Timetable {
             by_number: FxHashMap::default(),
             hops: Vec::new(),
             times: Vec::new(),
-            digest: Sha256::digest(text).into(),
+            digest: digest(&SHA256, text.as_bytes())
+                .as_ref()
+                .try_into()
+                .expect("a SHA-256 hash has 32 bytes"),
         };
         let mut edges = FxHashMap::default();
         for (count, record) in reader.records().enumerate() {

@@ -13,8 +13,8 @@ use crate::{
     scalar::Kind,
     scan::HistoryScan,
 };
+use ring::digest::{self, SHA256};
 use rustc_hash::FxHashMap;
-use sha2::{Digest, Sha256};
 use smallvec::SmallVec;
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
 use tollgate_schema::row::RowRef;
@@ -339,5 +339,6 @@ impl<'a> Signatures<'a> {
 /// Hashes a value's `Debug` output. Signatures never leave the process, so that output may change between
 /// releases.
 fn signature(value: impl Debug) -> u128 {
-    Sha256::digest(format!("{value:?}")).iter().take(16).fold(0, |all, byte| all << 8 | u128::from(*byte))
+    let hash = digest::digest(&SHA256, format!("{value:?}").as_bytes());
+    u128::from_be_bytes(*hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
 }

@@ -7,7 +7,7 @@
 //! An aborted call stores no reply and can be retried. Sessions are deleted oldest first, when they expire or
 //! exceed the row limit.
 
-use sha2::{Digest, Sha256};
+use ring::digest::{self, SHA256};
 use std::ops::Bound;
 use tollgate_procedures::builtin::SESSIONS;
 use tollgate_schema::{codec::frame, record::column_value, row::RowRef, types::Type, value::Value};
@@ -63,8 +63,8 @@ fn identity(procedure: &str, key: &[u8]) -> Vec<u8> {
 
 /// Hashes a parameter set. The result is non-negative, so it never equals the NULL sentinel.
 fn digest(parameters: &[u8]) -> i64 {
-    let digest = Sha256::digest(parameters);
-    let first = digest.first_chunk().expect("a digest has 32 bytes");
+    let digest = digest::digest(&SHA256, parameters);
+    let first = digest.as_ref().first_chunk().expect("a digest has 32 bytes");
     i64::from_be_bytes(*first) & i64::MAX
 }
 

@@ -1,6 +1,6 @@
 //! Derives topic IDs, log numbers and the names of dead-letter topics.
 
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 
 /// The topic ID reported to clients. It is stable for the lifetime of the topic.
 pub type TopicId = [u8; 16];
@@ -8,8 +8,8 @@ pub type TopicId = [u8; 16];
 /// Returns the ID of a declared topic, as opposed to one created at runtime. The ID is a hash of the name, so
 /// it is the same in every cluster.
 pub fn declared_id(name: &str) -> TopicId {
-    let digest = Sha256::digest([b"tollgate topic ", name.as_bytes()].concat());
-    *digest.first_chunk().expect("a digest has 32 bytes")
+    let digest = digest(&SHA256, &[b"tollgate topic ", name.as_bytes()].concat());
+    *digest.as_ref().first_chunk().expect("a digest has 32 bytes")
 }
 
 /// Returns the non-negative number that identifies a topic's logs in storage.

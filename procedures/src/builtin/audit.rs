@@ -7,8 +7,8 @@ use crate::{
     system_call::{message, system_call},
     transaction::Tx,
 };
+use ring::digest::{self, SHA256};
 use serde::{Deserialize, Serialize};
-use sha2::{Digest, Sha256};
 use tollgate_storage::typed::Access;
 
 /// The name of the audit stream, as used in export configurations.
@@ -80,13 +80,13 @@ impl AuditRow {
     /// `docs/operations/security.md`.
     fn digest(&self) -> String {
         let AuditEvent { at_us, kind, user_name, origin, subject } = &self.event;
-        let mut hash = Sha256::new();
+        let mut hash = digest::Context::new(&SHA256);
         for text in
             [&self.serial.to_string(), &at_us.to_string(), kind, user_name, origin, subject, &self.previous]
         {
-            hash.update(format!("{}:{text}", text.len()));
+            hash.update(format!("{}:{text}", text.len()).as_bytes());
         }
-        format!("{:x}", hash.finalize())
+        hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
     /// Verifies this row's hash and that it directly follows `before`.

@@ -2,8 +2,8 @@
 
 use super::{artifact, can_chroot, enable_metro, load, read, server_in, tap, unpack, write};
 use crate::support::{programs, wait};
+use ring::digest::{self, SHA256};
 use serde_json::Value;
-use sha2::{Digest, Sha256};
 use std::{
     fs,
     path::{Path, PathBuf},
@@ -15,7 +15,9 @@ fn json(path: PathBuf) -> Value {
 }
 
 fn digest(bytes: &[u8]) -> String {
-    format!("sha256:{:x}", Sha256::digest(bytes))
+    let hex: String =
+        digest::digest(&SHA256, bytes).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    format!("sha256:{hex}")
 }
 
 /// Returns the path of a descriptor's blob, after verifying its size and digest.

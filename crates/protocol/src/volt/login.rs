@@ -1,6 +1,6 @@
 //! The login handshake, which authenticates the client and identifies the server node.
 
-use sha2::{Digest as _, Sha256};
+use ring::digest::{SHA256, digest};
 use tollgate_schema::codec::{CodecError, Cursor, frame, value};
 
 /// The service name for password authentication.
@@ -18,7 +18,9 @@ pub enum PasswordHash {
 
 impl PasswordHash {
     pub fn of(password: &str) -> PasswordHash {
-        PasswordHash::Sha256(Sha256::digest(password).into())
+        PasswordHash::Sha256(
+            digest(&SHA256, password.as_ref()).as_ref().try_into().expect("a SHA-256 hash has 32 bytes"),
+        )
     }
 }
 
@@ -86,7 +88,7 @@ impl<'a> LoginRequest<'a> {
         out.extend_from_slice(&[1, 1]);
         value::put_bytes(out, SERVICE_DATABASE.as_bytes());
         value::put_bytes(out, user.as_bytes());
-        out.extend_from_slice(&Sha256::digest(password.as_bytes()));
+        out.extend_from_slice(digest(&SHA256, password.as_bytes()).as_ref());
         frame::end(out, start);
     }
 }

@@ -7,9 +7,8 @@
 use crate::model::{
     ColumnSource, EventTable, Policies, Policy, PolicyId, TOKEN_BYTES, TOKEN_PREFIX, Trigger, hex, is_token,
 };
-use hmac::{Hmac, Mac};
 use regex::{Captures, Regex};
-use sha2::Sha256;
+use ring::hmac;
 use std::sync::{Arc, LazyLock};
 use tollgate_procedures::parameter::{ParameterError, is_null};
 use tollgate_schema::{
@@ -33,7 +32,7 @@ pub const INVALID_NUMBER: &str =
 pub const NO_KEY: &str = "no token key is configured; set token_key_file in the server configuration";
 
 /// The secret key for tokenization. It does not implement `Debug`, so it cannot be logged.
-pub struct TokenKey(Hmac<Sha256>);
+pub struct TokenKey(hmac::Key);
 
 impl TokenKey {
     /// Creates a key, ignoring leading and trailing whitespace, which editors often add.
@@ -49,7 +48,7 @@ impl TokenKey {
                  -hex 32`"
             ));
         }
-        Ok(TokenKey(Hmac::new_from_slice(secret).expect("HMAC takes keys of any length")))
+        Ok(TokenKey(hmac::Key::new(hmac::HMAC_SHA256, secret)))
     }
 
     /// Returns the fixed key for pack test cases, which run without a server.
@@ -77,8 +76,8 @@ impl TokenKey {
     }
 
     fn digest(&self, text: &str) -> String {
-        let hash: [u8; 32] = self.0.clone().chain_update(text).finalize().into_bytes().into();
-        hex(hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
+        let hash = hmac::sign(&self.0, text.as_ref());
+        hex(hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Identifiers of policies, rulesets and decisions.
 
-use sha2::{Digest, Sha256};
+use ring::digest::{self, SHA256};
 use std::fmt;
 
 /// The name and version of a policy.
@@ -36,12 +36,11 @@ pub type DecisionId = [u8; 16];
 
 /// Derives a decision ID from a table name and an event ID.
 pub fn decision_id(table: &str, event: &str) -> DecisionId {
-    let mut hash = Sha256::new();
-    hash.update((table.len() as u64).to_le_bytes());
-    hash.update(table);
-    hash.update(event);
-    let hash: [u8; 32] = hash.finalize().into();
-    *hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes")
+    let mut hash = digest::Context::new(&SHA256);
+    hash.update(&(table.len() as u64).to_le_bytes());
+    hash.update(table.as_bytes());
+    hash.update(event.as_ref());
+    *hash.finish().as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes")
 }
 
 /// Parses the output of [`hex`].

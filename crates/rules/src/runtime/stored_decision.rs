@@ -3,7 +3,7 @@
 //! is encoded as a parameter set, in which each value carries its type.
 
 use crate::model::{DecisionId, Evaluation, EventTable, Ruleset, Texts};
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 use std::borrow::Cow;
 use tollgate_procedures::{abort::Abort, parameter::Parameter, transaction::Outcome};
 use tollgate_schema::{
@@ -69,7 +69,7 @@ pub(crate) fn row_column_hash(entity: &str, column: &str) -> i64 {
 const HASH_BYTES: usize = 4;
 
 pub(crate) fn column_hashes(names: &[String]) -> Vec<u8> {
-    names.iter().flat_map(|name| Sha256::digest(name).into_iter().take(HASH_BYTES)).collect()
+    names.iter().flat_map(|name| digest(&SHA256, name.as_bytes()).as_ref()[..HASH_BYTES].to_vec()).collect()
 }
 
 /// The error for bytes that cannot be decoded as a decision.

@@ -5,8 +5,8 @@ mod hostile;
 mod trees;
 
 use super::*;
+use ring::digest::{self, SHA256};
 use serde::Deserialize;
-use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path};
 
 fn fixture(file: &str) -> Vec<u8> {
@@ -34,19 +34,19 @@ fn is_close(found: Option<f64>, expected: Option<f64>) -> bool {
 
 #[test]
 fn scores_match_libraries_and_are_deterministic() {
-    let (Reference { inputs, scores }, mut hash) = (reference(), Sha256::new());
+    let (Reference { inputs, scores }, mut hash) = (reference(), digest::Context::new(&SHA256));
     for (file, scores) in scores {
         let model = read(&file, &text(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
         for (row, expected) in inputs.iter().zip(scores) {
             let score = model.score(row.iter().copied());
             let found = score.map(|score| score.to_f64());
             assert!(is_close(found, expected), "{file}, {row:?}: {found:?} instead of {expected:?}");
-            hash.update(score.map_or(i128::MIN, |score| score.0).to_le_bytes());
+            hash.update(&score.map_or(i128::MIN, |score| score.0).to_le_bytes());
         }
     }
     // Update this hash only when the fixtures change. Replayed events must get their original scores.
     expect_test::expect!["f7e19dc8978c570e6ea4898925eae7256ccb6a805d1742f338fe961fcf3f53e2"]
-        .assert_eq(&format!("{:x}", hash.finalize()));
+        .assert_eq(&hash.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect::<String>());
 }
 
 #[test]
