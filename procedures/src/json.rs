@@ -4,7 +4,7 @@ use crate::parameter::CSV_NULL;
 use std::fmt;
 use tollgate_schema::{
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Value, check_text_length, convert, number, timestamp::parse_iso8601},
+    value::{Value, check_text_length, convert, number},
 };
 
 /// Parses a JSON null, string or number, inferring its SQL type. `target` names the expected type in errors.
@@ -45,9 +45,6 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
     let value = match (declared, value) {
         (Type::Varchar { .. }, number @ (Value::BigInt(_) | Value::Decimal(_) | Value::Float(_))) => {
             return Err(format!("expected {declared}, found the number {number}; put it in quotes"));
-        }
-        (Type::Timestamp, Value::Varchar(text)) => {
-            parse_iso8601(text.trim()).map_or(Value::Varchar(text), Value::Timestamp)
         }
         (_, value) => value,
     };

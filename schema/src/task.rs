@@ -1,10 +1,9 @@
 //! Definitions and schedules of tasks, which call a procedure periodically (`CREATE TASK`). This module never
 //! reads the clock; callers pass in the time.
 
-use crate::value::{
-    Value,
-    timestamp::{Date, MICROS_PER_DAY, MICROS_PER_SECOND, days_since_sunday},
-};
+use crate::value::Value;
+use croner::parser::CronParser;
+use jiff::{Timestamp, civil, tz::Offset};
 use std::fmt;
 
 /// The definition of a scheduled task.
@@ -117,23 +116,22 @@ impl fmt::Display for Schedule {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cron {
     text: String,
-    /// One bit set per field. Bit n is set if the field matches the value n.
-    fields: [u64; 6],
+    pattern: Box<croner::Cron>,
 }
 
-/// The name, minimum, maximum and symbolic values (starting at the minimum) of each field.
-const FIELDS: [(&str, u32, u32, &str); 6] = [
-    ("second", 0, 59, ""),
-    ("minute", 0, 59, ""),
-    ("hour", 0, 23, ""),
-    ("day", 1, 31, ""),
-    ("month", 1, 12, "JAN FEB MAR APR MAY JUN JUL AUG SEP OCT NOV DEC"),
-    ("weekday", 0, 7, "SUN MON TUE WED THU FRI SAT"),
+/// The name, minimum and maximum of each field.
+const FIELDS: [(&str, u32, u32); 6] = [
+    ("second", 0, 59),
+    ("minute", 0, 59),
+    ("hour", 0, 23),
+    ("day", 1, 31),
+    ("month", 1, 12),
+    ("weekday", 0, 7),
 ];
 
-/// The number of days to search for a match. Every combination of date and weekday occurs within this period,
-/// even for February 29.
-const CALENDAR_DAYS: i64 = 41 * 366;
+/// The start of the search that checks whether an expression ever matches. croner searches until its last
+/// supported year, and 41 years contain every combination of date and weekday, even for February 29.
+const PROBE_START: civil::DateTime = civil::date(croner::YEAR_UPPER_LIMIT as i16 - 41, 1, 1).at(0, 0, 0, 0);
 
 impl Cron {
     /// Parses a cron expression.
@@ -146,64 +144,54 @@ impl Cron {
         let Ok(source) = <[&str; 6]>::try_from(text.split_whitespace().collect::<Vec<_>>()) else {
             return Err("CRON requires six fields: second, minute, hour, day, month and weekday".to_string());
         };
-        let mut fields = [0; 6];
-        for ((field, source), (name, min, max, names)) in fields.iter_mut().zip(source).zip(FIELDS) {
-            let bits =
-                source.split(',').try_fold(0, |bits, part| Some(bits | parse_range(part, min, max, names)?));
-            *field = bits.ok_or_else(|| {
+        let parser = CronParser::builder().dom_and_dow(true).build();
+        let mut fields = ["*"; 6].map(String::from);
+        // Add one field at a time, because croner's errors do not name the field.
+        let mut add_field = |index: usize| {
+            let (field, (name, min, max)) = (source[index], FIELDS[index]);
+            fields[index] = field.split(',').map(|item| normalize(item, max)).collect::<Vec<_>>().join(",");
+            parser.parse(&fields.join(" ")).map_err(|_| {
                 format!(
-                    "invalid CRON {name} `{source:.40}`: expected * or values from {min} to {max}, \
+                    "invalid CRON {name} `{field:.40}`: expected * or values from {min} to {max}, \
                      such as 1,3-5 or */2"
                 )
-            })?;
+            })
+        };
+        let mut pattern = add_field(0)?;
+        for index in 1..FIELDS.len() {
+            pattern = add_field(index)?;
         }
-        // Sunday is 0 and 7.
-        fields[5] |= fields[5] >> 7;
-        let cron = Cron { text: source.join(" "), fields };
-        cron.next_us(0)
-            .map(|_| cron)
-            .ok_or_else(|| "CRON specifies a day that does not exist in the given months".to_string())
+        if pattern.find_next_occurrence(&PROBE_START, true).is_err() {
+            return Err("CRON specifies a day that does not exist in the given months".to_string());
+        }
+        Ok(Cron { text: source.join(" "), pattern: Box::new(pattern) })
     }
 
     /// Returns the first matching time after `after_us`.
     fn next_us(&self, after_us: i64) -> Option<i64> {
-        let field_matches = |field: usize, value: i64| self.fields[field] >> value & 1 == 1;
-        let (today, second) =
-            (after_us.div_euclid(MICROS_PER_DAY), after_us.rem_euclid(MICROS_PER_DAY) / MICROS_PER_SECOND);
-        (today..today + CALENDAR_DAYS).find_map(|day| {
-            let date = Date::from_days(day);
-            if !(field_matches(3, date.day.into())
-                && field_matches(4, date.month.into())
-                && field_matches(5, days_since_sunday(day)))
-            {
-                return None;
-            }
-            let minutes =
-                (0..24 * 60).filter(|minute| field_matches(2, minute / 60) && field_matches(1, minute % 60));
-            let mut seconds = minutes.flat_map(|minute| minute * 60..minute * 60 + 60);
-            let found = seconds.find(|at| field_matches(0, at % 60) && (day > today || *at > second))?;
-            day.checked_mul(MICROS_PER_DAY)?.checked_add(found * MICROS_PER_SECOND)
-        })
+        let after = Offset::UTC.to_datetime(Timestamp::from_microsecond(after_us).ok()?);
+        let next = self.pattern.find_next_occurrence(&after, false).ok()?;
+        Some(Offset::UTC.to_timestamp(next).ok()?.as_microsecond())
     }
 }
 
-/// Parses `*`, `?`, `a` or `a-b`, with an optional `/step`, into a bit set.
-fn parse_range(part: &str, min: u32, max: u32, names: &str) -> Option<u64> {
-    let value = |text: &str| {
-        let named = names.split_whitespace().position(|name| name == text).map(|at| min + at as u32);
-        named.or_else(|| text.parse().ok()).filter(|value| (min..=max).contains(value))
+/// Rewrites the list items that stored schedules may contain but croner rejects or interprets differently.
+fn normalize(item: &str, max: u32) -> String {
+    // Drops plus signs and leading zeros. All steps beyond the range of a field are equivalent.
+    let number =
+        |text: &str| text.parse::<u64>().map_or_else(|_| text.to_string(), |n| n.min(99).to_string());
+    let (range, step) = match item.split_once('/') {
+        Some((range, step)) => (range, format!("/{}", number(step))),
+        None => (item, String::new()),
     };
-    let (range, step) = match part.split_once('/') {
-        Some((range, step)) => (range, Some(step.parse::<usize>().ok().filter(|step| *step > 0)?)),
-        None => (part, None),
-    };
-    let (first, last) = match range.split_once('-') {
-        Some((first, last)) => (value(first)?, value(last)?),
-        None if range == "*" || range == "?" => (min, max),
-        None => (value(range)?, if step.is_some() { max } else { value(range)? }),
-    };
-    let bits = (first..=last).step_by(step.unwrap_or(1)).fold(0, |bits, value| bits | 1 << value);
-    (bits != 0).then_some(bits)
+    match range.split_once('-') {
+        // croner would read this as 0-7.
+        Some((first, "SUN")) if number(first) == "0" => format!("SUN-SUN{step}"),
+        Some((first, last)) => format!("{}-{}{step}", number(first), number(last)),
+        None if matches!(range, "*" | "?") => format!("*{step}"),
+        None if step.is_empty() => number(range),
+        None => format!("{}-{max}{step}", number(range)),
+    }
 }
 
 #[cfg(test)]
@@ -220,6 +208,16 @@ mod tests {
             ("0 0 0 * * 7", "2024-05-06 00:00:00", "2024-05-12 00:00:00"),
             ("0 0 6,18 31 * *", "2024-05-31 18:00:00", "2024-07-31 06:00:00"),
             ("0 0 0 29 FEB SUN", "2024-01-01 00:00:00", "2032-02-29 00:00:00"),
+            ("0 0 0 * * SAT-SUN", "2024-05-11", "2024-05-12"),
+            ("0 0 0 L * ?", "2024-02-01", "2024-02-29"),
+            ("0 0 0 15W * ?", "2024-06-01", "2024-06-14"),
+            ("0 0 0 ? * FRI#2", "2024-05-01", "2024-05-10"),
+            ("0 0 0 ? * 5L", "2024-05-01", "2024-05-31"),
+            // Stored schedules rely on these meanings, which are not croner's defaults.
+            ("0 0 0 13 * FRI", "2024-01-01", "2024-09-13"),
+            ("0 0 0 * * MON/2", "2024-05-10", "2024-05-12"),
+            ("0 0 0 * * 0-SUN", "2024-05-06", "2024-05-12"),
+            ("? ?/5 +3 1/70000 ? ?", "2024-05-06", "2024-06-01 03:00:00"),
         ] {
             let due_us = Cron::parse(cron).unwrap().next_us(parse_timestamp(after).unwrap());
             assert_eq!(due_us, parse_timestamp(next), "{cron}");
@@ -229,6 +227,9 @@ mod tests {
             ("60 * * * * *", "invalid CRON second"),
             ("* */0 * * * *", "invalid CRON minute"),
             ("* * 5-3 * * *", "invalid CRON hour"),
+            ("* * 100 * * *", "invalid CRON hour"),
+            ("0 0 0 * * MON#6", "invalid CRON weekday"),
+            ("0 0 0 1 * MON#2", "does not exist"),
             ("0 0 0 30 2 *", "does not exist"),
         ] {
             assert!(Cron::parse(cron).unwrap_err().contains(part), "{cron}");

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     types::Type,
-    value::{ArithmeticError, ArithmeticOp, Value, arithmetic, compare, convert},
+    value::{ArithmeticError, ArithmeticOp, Value, arithmetic, compare, convert, timestamp::parse_timestamp},
 };
 
 /// An error in evaluating an expression.
@@ -55,6 +55,9 @@ impl Semantics {
     /// Casts `value` to the type `to` under these rules.
     pub fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
         let result = match (self, value) {
+            (Semantics::Legacy, Value::Varchar(text)) if to == Type::Timestamp => {
+                return parse_timestamp(text.trim()).map(Value::Timestamp).ok_or(ExpressionError::Cast(to));
+            }
             (Semantics::Legacy, Value::Varchar(_)) => convert(value, to),
             _ => scalar::cast(value, to),
         };

@@ -10,12 +10,10 @@ use crate::{
     types::Type,
     value::{
         self, ArithmeticError, ArithmeticOp, ConvertError, NULL_BIGINT, Value, arithmetic, convert, float,
-        timestamp::parse_iso8601,
     },
 };
 
-/// Implements `CAST`. Unlike `convert`, it truncates fractions, and parses ISO 8601 timestamps and
-/// PostgreSQL's `\x` binary format.
+/// Implements `CAST`. Unlike `convert`, it truncates fractions and parses PostgreSQL's `\x` binary format.
 ///
 /// # Errors
 /// Fails if the value is malformed, out of range or too long for the type.
@@ -23,8 +21,6 @@ pub fn cast(value: &Value, to: Type) -> Result<Value, ConvertError> {
     match (value, to) {
         (Value::Float(number), _) if to.is_integer() => convert(&Value::Float(number.trunc()), to),
         (Value::Decimal(number), _) if to.is_integer() => convert(&Value::Decimal(number.truncate(0)), to),
-        (Value::Varchar(text), Type::Timestamp) => parse_iso8601(text.trim())
-            .map_or_else(|| convert(value, to), |micros| Ok(Value::Timestamp(micros))),
         (Value::Varchar(text), Type::Varbinary { .. }) if text.starts_with("\\x") => {
             convert(&Value::from(&text[2..]), to)
         }

@@ -102,7 +102,7 @@ fn decimal(value: &Value) -> Result<Value, ConvertError> {
 fn to_timestamp(value: &Value) -> Result<Value, ConvertError> {
     let micros = match value {
         Value::Timestamp(micros) => *micros,
-        Value::Varchar(text) => timestamp::parse_timestamp(text.trim())
+        Value::Varchar(text) => timestamp::parse_iso8601(text.trim())
             .ok_or_else(|| ConvertError::NotATimestamp { value: abbreviate(value) })?,
         other => other.as_integer().ok_or_else(|| unsupported(value, Type::Timestamp))?,
     };

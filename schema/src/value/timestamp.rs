@@ -1,16 +1,20 @@
 //! Parsing, formatting and calendar arithmetic for TIMESTAMP values. A timestamp is a number of microseconds
 //! since the Unix epoch, and dates use the proleptic Gregorian calendar in UTC.
 
+use jiff::{
+    civil,
+    fmt::temporal::{DateTimeParser, Pieces},
+    tz::TimeZoneDatabase,
+};
 use std::fmt;
 
 pub const MICROS_PER_SECOND: i64 = 1_000_000;
 pub const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
-const MICROS_PER_MINUTE: i64 = 60 * MICROS_PER_SECOND;
 
 /// The calendar repeats after an era of 400 years.
 const DAYS_PER_ERA: i64 = 146_097;
 
-/// A calendar date.
+/// A calendar date. Unlike jiff's dates, which end at the year 9999, it covers the full TIMESTAMP range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Date {
     pub year: i32,
@@ -63,11 +67,6 @@ impl Date {
     pub fn days_since_new_year(self) -> i64 {
         self.to_days() - Date { month: 1, day: 1, ..self }.to_days()
     }
-
-    /// Returns whether this is a valid calendar date.
-    pub fn exists(self) -> bool {
-        (1..=12).contains(&self.month) && self.day >= 1 && Date::from_days(self.to_days()) == self
-    }
 }
 
 /// Returns the weekday of a day counted from 1970-01-01, a Thursday. Monday is 0.
@@ -114,19 +113,23 @@ impl fmt::Display for Display {
     }
 }
 
-/// Parses `YYYY-MM-DD[ hh:mm:ss[.fraction]]` into microseconds since the Unix epoch. A `T` separator and a
-/// trailing `Z` are allowed.
-///
-/// Returns `None` for other formats and invalid dates. Like VoltDB, it also rejects sub-microsecond
-/// precision.
+/// Parses like [`parse_iso8601`], but accepts only VoltDB's format, `YYYY-MM-DD[ hh:mm:ss[.ffffff]]`, with an
+/// optional `T` separator and trailing `Z`. The keys of stored rows depend on exactly what this accepts.
 pub fn parse_timestamp(text: &str) -> Option<i64> {
-    ParsedTimestamp::parse(text).filter(|parsed| parsed.is_plain).map(ParsedTimestamp::utc_us)
+    // A digit is the maximum for its position. Only zeros can follow the microseconds.
+    let limits = b"9999-99-99T99:99:59.999999".iter().chain(std::iter::repeat(&b'0'));
+    let local = text.strip_suffix('Z').unwrap_or(text);
+    let fits = local.bytes().zip(limits).all(|(byte, &limit)| match limit {
+        b'0'..=b'9' => (b'0'..=limit).contains(&byte),
+        b'T' => matches!(byte, b'T' | b' '),
+        _ => byte == limit,
+    });
+    parse_iso8601(text).filter(|_| fits && matches!(local.len(), 10 | 19..))
 }
 
-/// Parses like [`parse_timestamp`], but also accepts the negative and long years that [`Display`] prints.
+/// Parses like [`parse_iso8601`], but also accepts the negative and long years that [`Display`] prints.
 pub fn parse_any_year(text: &str) -> Option<i64> {
-    let text = text.strip_suffix('Z').unwrap_or(text);
-    if let Some(micros) = parse_timestamp(text) {
+    if let Some(micros) = parse_iso8601(text) {
         return Some(micros);
     }
     let (negative, digits) = match text.strip_prefix('-') {
@@ -150,8 +153,8 @@ pub fn parse_any_year(text: &str) -> Option<i64> {
     i64::try_from(micros).ok()
 }
 
-/// Parses an ISO 8601 timestamp into microseconds since the Unix epoch. Unlike [`parse_timestamp`], it
-/// accepts a UTC offset and omitted seconds, and truncates sub-microsecond digits.
+/// Parses an ISO 8601, RFC 3339 or RFC 9557 date or timestamp into microseconds since the Unix epoch. The
+/// default time zone is UTC, and sub-microsecond digits are truncated.
 pub fn parse_iso8601(text: &str) -> Option<i64> {
     ParsedTimestamp::parse(text).map(ParsedTimestamp::utc_us)
 }
@@ -159,97 +162,59 @@ pub fn parse_iso8601(text: &str) -> Option<i64> {
 /// A timestamp parsed from text.
 #[derive(Clone, Copy, Debug)]
 pub struct ParsedTimestamp {
-    /// The local time, in microseconds since 1970-01-01 00:00 in the same time zone.
-    local_us: i64,
-    /// The offset ahead of UTC in microseconds, if the text specifies one.
-    offset_us: Option<i64>,
-    /// Whether the text is in the strict format that `parse_timestamp` accepts.
-    is_plain: bool,
+    utc_us: i64,
+    has_zone: bool,
 }
 
 impl ParsedTimestamp {
-    /// Parses an ISO 8601 date or timestamp. Returns `None` if the text is malformed.
+    /// Parses the formats of [`parse_iso8601`]. Returns `None` if the text is malformed, or if its UTC offset
+    /// contradicts its time zone.
     pub fn parse(text: &str) -> Option<ParsedTimestamp> {
-        let (date, rest) = text.as_bytes().split_at_checked(10)?;
-        if date[4] != b'-' || date[7] != b'-' {
+        // Clients send microseconds as text, so `20240229` must not be read as a date.
+        if text.parse::<i64>().is_ok() {
             return None;
         }
-        let date = Date {
-            year: number(&date[..4])? as i32,
-            month: number(&date[5..7])? as u32,
-            day: number(&date[8..])? as u32,
-        };
-        if !date.exists() {
-            return None;
-        }
-        let midnight = date.to_days() * MICROS_PER_DAY;
-        if let [] | b"Z" = rest {
-            let offset_us = (!rest.is_empty()).then_some(0);
-            return Some(ParsedTimestamp { local_us: midnight, offset_us, is_plain: true });
-        }
-        let (time, rest) = rest.split_at_checked(6)?;
-        if !matches!(time[0], b' ' | b'T') {
-            return None;
-        }
-        let minute_us = minute_of_day(&time[1..])? * MICROS_PER_MINUTE;
-        let (second_us, is_exact, zone) = match rest {
-            [b':', tens, ones, rest @ ..] => {
-                let second = number(&[*tens, *ones]).filter(|second| *second <= 59)?;
-                let (fraction_us, is_exact, zone) = fraction(rest)?;
-                (second * MICROS_PER_SECOND + fraction_us, is_exact, zone)
-            }
-            // Java omits the seconds when they are zero.
-            zone => (0, false, zone),
-        };
-        let offset_us = match zone {
-            [] => None,
-            b"Z" | b"z" => Some(0),
-            [b'+', ahead @ ..] => Some(minute_of_day(ahead)? * MICROS_PER_MINUTE),
-            [b'-', behind @ ..] => Some(-minute_of_day(behind)? * MICROS_PER_MINUTE),
-            _ => return None,
-        };
-        let is_plain = is_exact && matches!(zone, [] | b"Z");
-        Some(ParsedTimestamp { local_us: midnight + minute_us + second_us, offset_us, is_plain })
+        Self::parse_standard(text).or_else(|| Self::parse_standard(&normalize(text)?))
     }
 
-    /// Returns whether the text specified `Z` or a UTC offset.
+    fn parse_standard(text: &str) -> Option<ParsedTimestamp> {
+        const EPOCH: civil::DateTime = civil::date(1970, 1, 1).at(0, 0, 0, 0);
+        let pieces = Pieces::parse(text).ok()?;
+        let (local, offset) = if pieces.time_zone_annotation().is_some() {
+            let zoned =
+                DateTimeParser::new().parse_zoned_datetime_with(&TimeZoneDatabase::bundled(), text).ok()?;
+            (zoned.datetime(), Some(zoned.offset()))
+        } else {
+            (pieces.date().to_datetime(pieces.time().unwrap_or_default()), pieces.to_numeric_offset())
+        };
+        // `jiff::Timestamp` cannot represent 9999-12-31, a common value for "never".
+        let elapsed = local.duration_since(EPOCH);
+        let local_us =
+            elapsed.as_secs() * MICROS_PER_SECOND + i64::from(elapsed.subsec_nanos().div_euclid(1000));
+        let offset_us = offset.map_or(0, |offset| i64::from(offset.seconds()) * MICROS_PER_SECOND);
+        (offset_us.abs() < MICROS_PER_DAY)
+            .then_some(ParsedTimestamp { utc_us: local_us - offset_us, has_zone: offset.is_some() })
+    }
+
+    /// Returns whether the text specified `Z`, a UTC offset or a time zone.
     pub fn has_zone(self) -> bool {
-        self.offset_us.is_some()
+        self.has_zone
     }
 
     /// Returns microseconds since the Unix epoch, assuming UTC if the text had no offset.
     pub fn utc_us(self) -> i64 {
-        self.local_us - self.offset_us.unwrap_or(0)
+        self.utc_us
     }
 }
 
-/// Parses `hh:mm`, `hhmm` or `hh` into minutes.
-fn minute_of_day(text: &[u8]) -> Option<i64> {
-    let (hour, minute) = match text {
-        [_, _] => (text, &b"00"[..]),
-        [_, _, b':', minute @ ..] | [_, _, minute @ ..] if minute.len() == 2 => (&text[..2], minute),
-        _ => return None,
-    };
-    let (hour, minute) = (number(hour)?, number(minute)?);
-    (hour <= 23 && minute <= 59).then_some(hour * 60 + minute)
-}
-
-/// Parses an optional fraction of a second. Returns the microseconds, whether they are exact, and the
-/// remaining text.
-fn fraction(text: &[u8]) -> Option<(i64, bool, &[u8])> {
-    let [b'.', text @ ..] = text else { return Some((0, true, text)) };
-    let length = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (digits, rest) = text.split_at(length);
-    let (micros, finer) = digits.split_at(length.min(6));
-    if micros.is_empty() {
-        return None;
+/// Rewrites two forms that jiff rejects: a date followed by `Z`, and more than nine fractional digits.
+fn normalize(text: &str) -> Option<String> {
+    if let Some((date, "Z")) = text.split_at_checked(10) {
+        return Some(format!("{date}T00:00Z"));
     }
-    let fraction_us = number(micros)? * 10_i64.pow(6 - micros.len() as u32);
-    Some((fraction_us, finer.iter().all(|digit| *digit == b'0'), rest))
-}
-
-fn number(digits: &[u8]) -> Option<i64> {
-    digits.iter().try_fold(0, |sum, b| b.is_ascii_digit().then(|| sum * 10 + i64::from(b - b'0')))
+    let (seconds, fraction) = text.split_once('.')?;
+    let digits = fraction.bytes().take_while(u8::is_ascii_digit).count();
+    (digits > 9).then(|| format!("{seconds}.{}{}", &fraction[..9], &fraction[digits..]))
 }
 
 #[cfg(test)]
@@ -261,6 +226,8 @@ mod tests {
     fn parses_and_formats() {
         let check = |text: &str, expected: Option<i64>| assert_eq!(parse_timestamp(text), expected, "{text}");
         check("1970-01-01", Some(0));
+        check("1970-01-01Z", Some(0));
+        check("9999-12-31 23:59:59.999999000000", Some(253_402_300_799_999_999));
         check("1970-01-01 00:00:00.000001", Some(1));
         check("1969-12-31 23:59:59.9", Some(-100_000));
         check("2024-02-29T12:00:00", Some(1_709_208_000 * MICROS_PER_SECOND));
@@ -291,8 +258,17 @@ mod tests {
     fn parses_iso8601_variants() {
         let nine = parse_timestamp("2026-03-02 09:00:00");
         assert!(nine.is_some());
+        assert_eq!(parse_iso8601("1969-12-31T23:59:59.9999999Z"), Some(-1));
+        assert_eq!(parse_iso8601("2016-12-31T23:59:60Z"), Some(1_483_228_799_000_000));
         for text in [
             "2026-03-02T09:00Z",
+            "2026-03-02t09:00:00z",
+            "2026-03-02T09:00:00,0",
+            "20260302T090000Z",
+            "2026-03-02T10:00:00+01:00[Europe/Paris]",
+            "2026-03-02T10:00[Europe/Paris]",
+            "2026-03-02T09:00Z[Europe/Paris]",
+            "2026-03-02T10:00:00.000000999999+01:00",
             "2026-03-02T09:00:00.000000999Z",
             "2026-03-02T10:00:00+01:00",
             "2026-03-02T10:00:00.000+0100",
@@ -306,8 +282,9 @@ mod tests {
         for invalid in [
             "+01:00",
             "2026-03-02+01:00",
-            "2026-03-02T1000",
-            "2026-03-02T10",
+            "20260302",
+            "2026-03-02T10:00:00+05:00[Europe/Paris]",
+            "2026-03-02T10:00:00[Europe/Nowhere]",
             "2026-03-02T10:00:00+1",
             "2026-03-02T10:00:00+24:00",
             "2026-03-02T10:00:00Z+01:00",

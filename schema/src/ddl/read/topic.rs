@@ -48,7 +48,7 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlE
     } else if tokens.accept_word("PROFILE") {
         topic.profile = Some(tokens.name_as_written("a profile name")?.text);
     } else if tokens.accept_word("FORMAT") {
-        let value = tokens.name_as_written("avro, csv or json")?.text.to_ascii_lowercase();
+        let value = tokens.name_as_written("avro, csv, json or protobuf")?.text.to_ascii_lowercase();
         topic.properties.push(Property { name: "topic.format".to_owned(), value, at });
     } else if tokens.accept_word("KEYS") || tokens.accept_word("KEY") {
         topic.keys = if *tokens.peek() == Token::LParen {
