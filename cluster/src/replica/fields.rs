@@ -4,27 +4,35 @@
 //! This check therefore rejects groups and any length that exceeds the input.
 
 /// The numbers of the fields that contain nested messages, each with its own nested fields.
-struct Nested(&'static [(u64, Nested)]);
+struct Nested(&'static [(u32, Nested)]);
 
 const LEAF: Nested = Nested(&[]);
 /// `Snapshot.metadata.conf_state`.
 const SNAPSHOT: Nested = Nested(&[(2, Nested(&[(1, LEAF)]))]);
 /// `Message.entries` and `Message.snapshot`.
 const MESSAGE: Nested = Nested(&[(7, LEAF), (9, SNAPSHOT)]);
+/// `ConfChangeV2.changes`.
+const CONF_CHANGE: Nested = Nested(&[(2, LEAF)]);
 
-const WIRE_VARINT: u64 = 0;
-const WIRE_FIXED_64: u64 = 1;
-const WIRE_BYTES: u64 = 2;
-const WIRE_FIXED_32: u64 = 5;
+const WIRE_VARINT: u32 = 0;
+const WIRE_FIXED_64: u32 = 1;
+const WIRE_BYTES: u32 = 2;
+const WIRE_FIXED_32: u32 = 5;
 
 /// Validates an encoded `eraftpb.Message`.
 pub(super) fn check_message(bytes: &[u8]) -> Result<(), &'static str> {
     check(bytes, &MESSAGE)
 }
 
+/// Validates an encoded `eraftpb.ConfChangeV2`.
+pub(super) fn check_conf_change(bytes: &[u8]) -> Result<(), &'static str> {
+    check(bytes, &CONF_CHANGE)
+}
+
 fn check(mut bytes: &[u8], message: &Nested) -> Result<(), &'static str> {
     while !bytes.is_empty() {
-        let tag = varint(&mut bytes)?;
+        // The library truncates a longer tag, and would then parse a nested message that was not checked.
+        let tag = u32::try_from(varint(&mut bytes)?).map_err(|_| "tag is longer than 32 bits")?;
         match tag & 7 {
             WIRE_VARINT => drop(varint(&mut bytes)?),
             WIRE_FIXED_64 => drop(take(&mut bytes, 8)?),
@@ -78,6 +86,11 @@ mod tests {
         let group = Err("unsupported protobuf wire type");
         assert_eq!(check_message(&[0x0b; 100_000]), group);
         assert_eq!(check_message(&[0x3a, 1, 0x0b]), group);
+        assert_eq!(check_conf_change(&[0x12, 1, 0x0b]), group);
+        assert_eq!(
+            check_message(&[0xba, 0x80, 0x80, 0x80, 0x10, 1, 0x0b]),
+            Err("tag is longer than 32 bits")
+        );
         assert_eq!(check_message(&[0x08, 3, 0x22, 1, 0xff, 0x09, 1, 2, 3, 4, 5, 6, 7, 8]), Ok(()));
     }
 }

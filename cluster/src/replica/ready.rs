@@ -10,7 +10,7 @@ use raft::{GetEntriesContext, ReadState, Ready};
 
 use super::outbox::{CommittedEntry, EntryKind, Outbox, ReadReady, RoleChange, SnapshotToInstall};
 use super::outstanding::Unpersisted;
-use super::{RaftMessage, Replica, message, start};
+use super::{RaftMessage, Replica, fields, message, start};
 use crate::log::{GroupAppend, LogStart, Membership, Position};
 
 impl Replica {
@@ -186,7 +186,7 @@ impl Replica {
     /// member ignores it.
     fn change_members(&mut self, data: &[u8]) {
         let mut change = ConfChangeV2::default();
-        if change.merge_from_bytes(data).is_err() {
+        if fields::check_conf_change(data).is_err() || change.merge_from_bytes(data).is_err() {
             return;
         }
         if let Ok(conf_state) = self.node.apply_conf_change(&change) {
