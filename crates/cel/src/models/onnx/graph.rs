@@ -1,7 +1,12 @@
-//! Decodes the graph structure of an ONNX file. The field numbers come from `onnx.proto`.
+//! Extracts the input, constants and operators from a decoded ONNX model.
 
-use super::{super::require, protobuf::Message};
+use super::{
+    super::require,
+    messages::{AttributeProto, ModelProto, NodeProto, TensorProto, ValueInfoProto},
+};
 use rustc_hash::{FxHashMap, FxHashSet};
+
+pub(super) const CORRUPT: &str = "file is corrupt or not an ONNX model";
 
 /// The ONNX data type code for 32-bit floats.
 pub(super) const FLOAT: i64 = 1;
@@ -28,33 +33,30 @@ pub(super) struct Tensor {
 pub(super) struct Operator<'a> {
     pub(super) kind: &'a str,
     pub(super) domain: &'a str,
-    pub(super) inputs: Vec<&'a str>,
-    pub(super) outputs: Vec<&'a str>,
-    pub(super) attributes: FxHashMap<&'a str, Message<'a>>,
+    pub(super) inputs: &'a [String],
+    pub(super) outputs: &'a [String],
+    pub(super) attributes: FxHashMap<&'a str, &'a AttributeProto>,
 }
 
 impl<'a> Graph<'a> {
-    pub(super) fn read(bytes: &'a [u8]) -> Result<Graph<'a>, String> {
-        let graph = Message::read(bytes)?.message(7)?;
-        let constants = graph.messages(5).map(|constant| tensor(&constant?));
-        let constants = constants.collect::<Result<FxHashMap<_, _>, _>>()?;
-        let mut inputs = graph.messages(11).collect::<Result<Vec<_>, _>>()?;
-        inputs.retain(|input| !input.text(1).is_ok_and(|name| constants.contains_key(name)));
-        let input = match &inputs[..] {
-            [input] => input.text(1).ok().zip(width(input)),
+    pub(super) fn new(model: &'a ModelProto) -> Result<Graph<'a>, String> {
+        let graph = model.graph.as_ref().ok_or(CORRUPT)?;
+        let constants = graph.initializer.iter().map(tensor).collect::<Result<FxHashMap<_, _>, _>>()?;
+        let mut inputs = graph.input.iter().filter(|input| !constants.contains_key(input.name.as_str()));
+        let input = match (inputs.next(), inputs.next()) {
+            (Some(input), None) => width(input).map(|width| (input.name.as_str(), width)),
             _ => None,
         };
         let (input, width) = input.ok_or(
             "unsupported model inputs; convert the model with a single input of FloatTensorType([None, n])",
         )?;
-        let output = graph.message(12)?.text(1)?;
+        let output = graph.output.last().ok_or(CORRUPT)?.name.as_str();
 
-        require!(graph.messages(1).count() <= OPERATORS_MAX, "model has more than {OPERATORS_MAX} operators");
-        let all = graph.messages(1).map(|node| Operator::read(&node?)).collect::<Result<Vec<_>, _>>()?;
+        require!(graph.node.len() <= OPERATORS_MAX, "model has more than {OPERATORS_MAX} operators");
         let (mut needed, mut operators) = (FxHashSet::from_iter([output]), Vec::new());
-        for operator in all.into_iter().rev() {
-            if operator.outputs.iter().any(|name| needed.contains(name)) {
-                needed.extend(&operator.inputs);
+        for operator in graph.node.iter().rev().map(Operator::new) {
+            if operator.outputs.iter().any(|name| needed.contains(name.as_str())) {
+                needed.extend(operator.inputs.iter().map(String::as_str));
                 operators.push(operator);
             }
         }
@@ -63,57 +65,59 @@ impl<'a> Graph<'a> {
     }
 }
 
-fn tensor<'a>(tensor: &Message<'a>) -> Result<(&'a str, Tensor), String> {
-    let (name, shape, element) = (tensor.text(8)?, tensor.integers(1)?, tensor.integer(2)?);
-    // `float_data` (field 4) and `raw_data` (field 9) have the same encoding.
-    let floats = if element == FLOAT { [tensor.floats(4)?, tensor.floats(9)?].concat() } else { Vec::new() };
-    Ok((name, Tensor { shape, floats }))
+fn tensor(tensor: &TensorProto) -> Result<(&str, Tensor), String> {
+    let mut floats = Vec::new();
+    if tensor.data_type == FLOAT {
+        let (words, []) = tensor.raw_data.as_chunks() else { return Err(CORRUPT.into()) };
+        floats.extend_from_slice(&tensor.float_data);
+        floats.extend(words.iter().copied().map(f32::from_le_bytes));
+    }
+    Ok((&tensor.name, Tensor { shape: tensor.dims.clone(), floats }))
 }
 
 /// Returns the number of columns of an input, or `None` if it is not a float matrix.
-fn width(input: &Message<'_>) -> Option<usize> {
-    let tensor_type = input.message(2).ok()?.message(1).ok()?;
-    let (element, shape) = (tensor_type.integer(1).ok()?, tensor_type.message(2).ok()?);
-    let columns = usize::try_from(shape.message(1).ok()?.integer(1).ok()?).ok()?;
-    (element == FLOAT && shape.messages(1).count() == 2 && columns > 0).then_some(columns)
+fn width(input: &ValueInfoProto) -> Option<usize> {
+    let tensor = input.value_type.as_ref()?.tensor_type.as_ref()?;
+    let [_, columns] = &tensor.shape.as_ref()?.dim[..] else { return None };
+    usize::try_from(columns.dim_value).ok().filter(|columns| tensor.elem_type == FLOAT && *columns > 0)
+}
+
+fn text(bytes: &[u8]) -> Result<&str, String> {
+    str::from_utf8(bytes).map_err(|_| CORRUPT.into())
 }
 
 impl<'a> Operator<'a> {
-    fn read(node: &Message<'a>) -> Result<Operator<'a>, String> {
-        let named = |attribute: Message<'a>| Ok((attribute.text(1)?, attribute));
-        Ok(Operator {
-            inputs: node.texts(1)?,
-            outputs: node.texts(2)?,
-            kind: node.text(4)?,
-            attributes: node
-                .messages(5)
-                .map(|attribute| attribute.and_then(named))
-                .collect::<Result<_, _>>()?,
-            domain: node.text(7)?,
-        })
+    fn new(node: &'a NodeProto) -> Operator<'a> {
+        Operator {
+            kind: &node.op_type,
+            domain: &node.domain,
+            inputs: &node.input,
+            outputs: &node.output,
+            attributes: node.attribute.iter().map(|attribute| (attribute.name.as_str(), attribute)).collect(),
+        }
     }
 
-    pub(super) fn float(&self, name: &str, default: f32) -> Result<f32, String> {
-        self.attributes.get(name).map_or(Ok(default), |value| Ok(value.floats(2)?.pop().unwrap_or(0.0)))
+    pub(super) fn float(&self, name: &str, default: f32) -> f32 {
+        self.attributes.get(name).map_or(default, |value| value.float)
     }
 
-    pub(super) fn integer(&self, name: &str, default: i64) -> Result<i64, String> {
-        self.attributes.get(name).map_or(Ok(default), |value| value.integer(3))
+    pub(super) fn integer(&self, name: &str, default: i64) -> i64 {
+        self.attributes.get(name).map_or(default, |value| value.int)
     }
 
     pub(super) fn text(&self, name: &str, default: &'a str) -> Result<&'a str, String> {
-        self.attributes.get(name).map_or(Ok(default), |value| value.text(4))
+        self.attributes.get(name).map_or(Ok(default), |value| text(&value.string))
     }
 
-    pub(super) fn floats(&self, name: &str) -> Result<Vec<f32>, String> {
-        self.attributes.get(name).map_or(Ok(Vec::new()), |value| value.floats(7))
+    pub(super) fn floats(&self, name: &str) -> Vec<f32> {
+        self.attributes.get(name).map_or(Vec::new(), |value| value.floats.clone())
     }
 
-    pub(super) fn integers(&self, name: &str) -> Result<Vec<i64>, String> {
-        self.attributes.get(name).map_or(Ok(Vec::new()), |value| value.integers(8))
+    pub(super) fn integers(&self, name: &str) -> Vec<i64> {
+        self.attributes.get(name).map_or(Vec::new(), |value| value.ints.clone())
     }
 
     pub(super) fn texts(&self, name: &str) -> Result<Vec<&'a str>, String> {
-        self.attributes.get(name).map_or(Ok(Vec::new()), |value| value.texts(9))
+        self.attributes.get(name).iter().flat_map(|value| &value.strings).map(|bytes| text(bytes)).collect()
     }
 }

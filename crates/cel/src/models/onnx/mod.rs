@@ -2,21 +2,24 @@
 //! is a single row of floats. Operators that produce other shapes are rejected.
 
 mod graph;
-mod protobuf;
+mod messages;
 mod trees;
 
 use super::{
     require,
     steps::{Model, Step, Vector, logistic},
 };
-use graph::{FLOAT, Graph, Operator, Tensor};
+use graph::{CORRUPT, FLOAT, Graph, Operator, Tensor};
+use messages::ModelProto;
+use prost::Message;
 use rustc_hash::FxHashMap;
 use std::ops::{Add, Div, Mul, Neg, Sub};
 
 const UNSUPPORTED: &str = "not supported; see docs/guides/models.md for the supported operators";
 
 pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
-    let Graph { input, width, output, constants, operators } = Graph::read(bytes)?;
+    let file = ModelProto::decode(bytes).map_err(|_| CORRUPT)?;
+    let Graph { input, width, output, constants, operators } = Graph::new(&file)?;
     let (model, inputs) = Model::new(width)?;
     let mut translator = Translator { model, constants, rows: FxHashMap::from_iter([(input, inputs)]) };
     for operator in &operators {
@@ -28,7 +31,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<Model, String> {
         let row = row.map_err(|error| format!("operator {}: {error}", operator.kind))?;
         // The first output of a classifier is its label, which is not computed.
         let name = operator.outputs.get(usize::from(operator.kind.ends_with("Classifier")));
-        translator.rows.extend(name.map(|name| (*name, row)));
+        translator.rows.extend(name.map(|name| (name.as_str(), row)));
     }
     let scores = translator.row(output)?;
     require!(
@@ -51,13 +54,13 @@ impl Translator<'_> {
     /// Translates an operator of the default `ai.onnx` domain, which neural networks use.
     fn core_operator(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
         if let "Concat" | "Softmax" = operator.kind {
-            require!(matches!(operator.integer("axis", 1)?, 1 | -1), "axis must be 1");
+            require!(matches!(operator.integer("axis", 1), 1 | -1), "axis must be 1");
         }
         let mut input = |position| self.input(operator, position);
         let step = match operator.kind {
             "Identity" => return input(0),
             "Cast" => {
-                require!(operator.integer("to", 0)? == FLOAT, "only a cast to float is supported");
+                require!(operator.integer("to", 0) == FLOAT, "only a cast to float is supported");
                 return input(0);
             }
             "Reshape" => {
@@ -86,21 +89,21 @@ impl Translator<'_> {
         let row = self.input(operator, 0)?;
         if operator.kind.ends_with("Classifier") {
             let classes = operator.texts("classlabels_strings")?.len()
-                + operator.integers("classlabels_ints")?.len()
-                + operator.integers("classlabels_int64s")?.len();
+                + operator.integers("classlabels_ints").len()
+                + operator.integers("classlabels_int64s").len();
             require!(classes == 2, "model has {classes} classes; train a binary classifier");
         }
         let transform = operator.text("post_transform", "NONE")?;
         let result = match operator.kind {
             "ZipMap" => row,
             "Scaler" => {
-                let centered = self.with_constants(row, operator.floats("offset")?, f32::sub)?;
-                self.with_constants(centered, operator.floats("scale")?, f32::mul)?
+                let centered = self.with_constants(row, operator.floats("offset"), f32::sub)?;
+                self.with_constants(centered, operator.floats("scale"), f32::mul)?
             }
             "Imputer" => {
-                require!(operator.float("replaced_value_float", 0.0)?.is_nan(), "only NaN can be replaced");
+                require!(operator.float("replaced_value_float", 0.0).is_nan(), "only NaN can be replaced");
                 let imputed = |number: f32, default| if number.is_nan() { default } else { number };
-                self.with_constants(row, operator.floats("imputed_value_floats")?, imputed)?
+                self.with_constants(row, operator.floats("imputed_value_floats"), imputed)?
             }
             "Normalizer" => {
                 require!(operator.text("norm", "MAX")? == "L1", "norm must be L1");
@@ -115,7 +118,7 @@ impl Translator<'_> {
                 // The leaves sum to either the probability or the margin of the second class.
                 let second =
                     self.model.push(Step::Forest(row, trees::forest(operator, "class", row.width)?))?;
-                let has_negative = operator.floats("class_weights")?.iter().any(|weight| *weight < 0.0);
+                let has_negative = operator.floats("class_weights").iter().any(|weight| *weight < 0.0);
                 let other = if has_negative || transform != "NONE" { f32::neg } else { |share| 1.0 - share };
                 let first = self.model.push(Step::Unary(second, other))?;
                 self.model.push(Step::Concat(vec![first, second]))?
@@ -161,23 +164,23 @@ impl Translator<'_> {
     }
 
     fn linear(&mut self, operator: &Operator<'_>, row: Vector, width: usize) -> Result<Vector, String> {
-        let sums = self.model.push(Step::Dense(row, operator.floats("coefficients")?))?;
+        let sums = self.model.push(Step::Dense(row, operator.floats("coefficients")))?;
         require!(sums.width == width, "found {} rows of coefficients, expected {width}", sums.width);
-        let intercepts = operator.floats("intercepts")?;
+        let intercepts = operator.floats("intercepts");
         if intercepts.is_empty() { Ok(sums) } else { self.with_constants(sums, intercepts, f32::add) }
     }
 
     /// Translates `MatMul` or `Gemm`: a row times a constant matrix, plus an optional bias.
     fn layer(&mut self, operator: &Operator<'_>) -> Result<Vector, String> {
-        let factors = [operator.float("alpha", 1.0)?, operator.float("beta", 1.0)?];
+        let factors = [operator.float("alpha", 1.0), operator.float("beta", 1.0)];
         require!(
-            factors == [1.0; 2] && operator.integer("transA", 0)? == 0,
+            factors == [1.0; 2] && operator.integer("transA", 0) == 0,
             "alpha and beta must be 1, and transA must be 0"
         );
         let row = self.input(operator, 0)?;
-        let matrix = operator.inputs.get(1).and_then(|name| self.constants.get(name));
+        let matrix = operator.inputs.get(1).and_then(|name| self.constants.get(name.as_str()));
         let Tensor { shape, floats } = matrix.ok_or("second input must be a constant")?;
-        let (is_transposed, outputs) = (operator.integer("transB", 0)? != 0, floats.len() / row.width);
+        let (is_transposed, outputs) = (operator.integer("transB", 0) != 0, floats.len() / row.width);
         let expected = if is_transposed { [outputs, row.width] } else { [row.width, outputs] };
         require!(
             *shape == expected.map(|length| length as i64) && outputs * row.width == floats.len(),

@@ -19,12 +19,12 @@ pub(super) fn forest(operator: &Operator<'_>, prefix: &str, inputs: usize) -> Re
     require!(!has_doubles, "double precision is not supported; convert the model with FloatTensorType");
     let aggregate = operator.text("aggregate_function", "SUM")?;
     require!(aggregate == "SUM", "aggregate_function {aggregate} is not supported; expected SUM");
-    let (modes, thresholds) = (operator.texts("nodes_modes")?, operator.floats("nodes_values")?);
+    let (modes, thresholds) = (operator.texts("nodes_modes")?, operator.floats("nodes_values"));
     require!(thresholds.len() == modes.len(), "nodes_values and nodes_modes differ in length");
     let list = |name| list(operator, name, modes.len());
     let (trees, features) = (list("nodes_treeids")?, list("nodes_featureids")?);
     let (if_true, if_false) = (list("nodes_truenodeids")?, list("nodes_falsenodeids")?);
-    let missing_is_true = operator.integers("nodes_missing_value_tracks_true")?;
+    let missing_is_true = operator.integers("nodes_missing_value_tracks_true");
     let positions: Positions = trees.iter().copied().zip(list("nodes_nodeids")?).zip(0..).collect();
     require!(positions.len() == modes.len(), "nodes_nodeids contains a duplicate node");
     let leaves = leaves(operator, prefix, &positions)?;
@@ -50,7 +50,7 @@ pub(super) fn forest(operator: &Operator<'_>, prefix: &str, inputs: usize) -> Re
     let nodes = (0..modes.len()).map(node).collect::<Result<_, _>>()?;
     let mut known = FxHashSet::default();
     let roots = (0..trees.len()).filter(|node| known.insert(trees[*node])).collect();
-    let base = match operator.floats("base_values")?[..] {
+    let base = match operator.floats("base_values")[..] {
         [] => 0.0,
         [base] => base,
         _ => return Err("base_values has more than one value".into()),
@@ -60,7 +60,7 @@ pub(super) fn forest(operator: &Operator<'_>, prefix: &str, inputs: usize) -> Re
 
 /// Returns the leaf value of each node, by node index.
 fn leaves(operator: &Operator<'_>, prefix: &str, positions: &Positions) -> Result<Vec<f64>, String> {
-    let weights = operator.floats(&format!("{prefix}_weights"))?;
+    let weights = operator.floats(&format!("{prefix}_weights"));
     require!(!weights.is_empty(), "{prefix}_weights is missing");
     let list = |name| list(operator, &format!("{prefix}_{name}"), weights.len());
     require!(
@@ -75,7 +75,7 @@ fn leaves(operator: &Operator<'_>, prefix: &str, positions: &Positions) -> Resul
 }
 
 fn list(operator: &Operator<'_>, name: &str, length: usize) -> Result<Vec<i64>, String> {
-    let list = operator.integers(name)?;
+    let list = operator.integers(name);
     require!(list.len() == length, "{name} has {} values instead of {length}", list.len());
     Ok(list)
 }
