@@ -14,7 +14,7 @@ use tollgate_schema::value::Value;
 const MAKE_SCHEMA: &str = "cat > lake.sql <<'END'
 CREATE STREAM events PARTITION ON COLUMN id (id INTEGER NOT NULL, words VARCHAR(20) PERSONAL);
 CREATE TABLE things (id INTEGER NOT NULL, tiny TINYINT, small SMALLINT, big BIGINT, ratio FLOAT, exact DECIMAL,
-  words VARCHAR(20), octets VARBINARY(4), moment TIMESTAMP, PRIMARY KEY (id));
+  words VARCHAR(36), octets VARBINARY(4), moment TIMESTAMP, PRIMARY KEY (id));
 PARTITION TABLE things ON COLUMN id;
 CREATE TABLE kinds (id INTEGER NOT NULL, PRIMARY KEY (id));
 END

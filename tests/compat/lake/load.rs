@@ -9,10 +9,10 @@ fn loads_third_party_parquet_files() {
     let mut pyarrow = pyarrow();
     let (server, directory) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
     programs::run(pyarrow.arg("write").arg(directory.path()));
-    let load = |name: &str| {
+    let load = |name: &str, code| {
         let mut command = server.command(&["load", "things", "--server", &server.volt.to_string()]);
         let output = command.arg(directory.path().join(name)).output().unwrap();
-        assert_eq!(output.status.code(), Some(1));
+        assert_eq!(output.status.code(), Some(code));
         String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
     };
     let timestamp = Value::Timestamp(parse_timestamp("2026-03-01 12:00:00.000005").unwrap());
@@ -20,8 +20,8 @@ fn loads_third_party_parquet_files() {
         vec![Value::Integer(1), "".into(), Value::TinyInt(1), Decimal::new(-125, 2).into(), timestamp];
     let second = [vec![Value::Integer(2)], vec![Value::Null; 4]].concat();
     let mut connection = server.connect();
-    for name in ["snappy.parquet", "zstd.parquet", "gzip.parquet"] {
-        let printed = load(name);
+    for name in ["snappy.parquet", "zstd.parquet", "gzip.parquet", "lz4.parquet", "brotli.parquet"] {
+        let printed = load(name, 1);
         assert!(
             printed.contains("2 rows loaded") && printed.contains("ID: 4294967295 is out of"),
             "{printed}"
@@ -30,6 +30,10 @@ fn loads_third_party_parquet_files() {
         assert_eq!(rows, [first.clone(), second.clone()], "{name}");
         sql(&mut connection, "DELETE FROM things");
     }
-    assert!(load("nested.parquet").contains("column id: nested columns are not supported"));
-    assert!(load("corrupt.parquet").contains("checksum"));
+    load("special.parquet", 0);
+    let distant = Value::Timestamp(parse_timestamp("9999-12-31 00:00:00").unwrap());
+    let rows = sql(&mut connection, "SELECT words, moment FROM things");
+    assert_eq!(rows, [["00010203-0405-0607-0809-0a0b0c0d0e0f".into(), distant]]);
+    assert!(load("nested.parquet", 1).contains("column id: nested columns are not supported"));
+    assert!(load("corrupt.parquet", 1).contains("checksum"));
 }

@@ -2,7 +2,7 @@
 
 read LOCATION...  Prints the types and rows of each Parquet file, directory or s3:// URL as a JSON line.
                   Files that end in .arrow are read as Arrow IPC streams.
-write DIRECTORY   Writes the same rows in several encodings, plus a nested file and a corrupt file.
+write DIRECTORY   Writes the same rows in several encodings, plus unusual and corrupt files.
 """
 
 import datetime
@@ -43,10 +43,15 @@ def write(directory):
         "snappy": {},
         "zstd": {"store_decimal_as_integer": True, "data_page_version": "2.0"},
         "gzip": {"use_deprecated_int96_timestamps": True, "row_group_size": 1},
+        "lz4": {"use_dictionary": False, "column_encoding": {"Words": "DELTA_BYTE_ARRAY"}},
+        "brotli": {"data_page_version": "2.0", "write_page_checksum": True, "write_page_index": True},
     }
     for codec, options in encodings.items():
         path = f"{directory}/{codec}.parquet"
         pyarrow.parquet.write_table(pyarrow.table(columns), path, compression=codec, **options)
+    uuids = pyarrow.array([bytes(range(16))], pyarrow.uuid())
+    special = pyarrow.table({"id": [1], "words": uuids, "moment": [datetime.datetime(9999, 12, 31)]})
+    pyarrow.parquet.write_table(special, f"{directory}/special.parquet", use_deprecated_int96_timestamps=True)
     pyarrow.parquet.write_table(pyarrow.table({"id": [[1]]}), f"{directory}/nested.parquet")
     with open(f"{directory}/corrupt.parquet", "w+b") as file:
         pyarrow.parquet.write_table(pyarrow.table({"id": [123456]}), file, compression="none", write_page_checksum=True)

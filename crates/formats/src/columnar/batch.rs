@@ -1,8 +1,20 @@
-//! Column buffers for a batch of rows, in Arrow's memory layout. Both the Arrow and Parquet writers use them.
+//! Column types, and builders that collect cells into Arrow arrays.
 
-use super::ColumnarError;
 use crate::cells::Cell;
-use tollgate_schema::{types::Type, value::Decimal};
+use arrow_array::{
+    ArrayRef,
+    builder::{
+        ArrayBuilder, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, Float64Builder,
+        Int8Builder, Int16Builder, Int32Builder, Int64Builder, StringBuilder, TimestampMicrosecondBuilder,
+    },
+};
+use arrow_schema::DataType;
+use tollgate_schema::{
+    types::Type,
+    value::{Decimal, decimal::DECIMAL_SCALE},
+};
+
+const DECIMAL: DataType = DataType::Decimal128(38, DECIMAL_SCALE as i8);
 
 /// A column's name and type.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,8 +42,6 @@ pub enum FieldType {
     Binary,
 }
 
-pub(super) const DECIMAL_DIGITS: i32 = 38;
-
 impl Field {
     pub fn new(name: impl Into<String>, field_type: impl Into<FieldType>) -> Field {
         Field { name: name.into(), field_type: field_type.into() }
@@ -54,96 +64,92 @@ impl From<Type> for FieldType {
     }
 }
 
-impl FieldType {
-    /// Returns the size of one value in [`ColumnValues::bytes`], or `None` for variable-width types.
-    pub(super) fn width(self) -> Option<usize> {
-        match self {
-            FieldType::Boolean | FieldType::TinyInt => Some(1),
-            FieldType::SmallInt => Some(2),
-            FieldType::Integer | FieldType::Date => Some(4),
-            FieldType::BigInt | FieldType::Float | FieldType::Timestamp => Some(8),
-            FieldType::Decimal => Some(16),
-            FieldType::Text | FieldType::Binary => None,
-        }
-    }
+/// The buffered values of one column.
+pub(super) enum ColumnBuilder {
+    Boolean(BooleanBuilder),
+    TinyInt(Int8Builder),
+    SmallInt(Int16Builder),
+    Integer(Int32Builder),
+    BigInt(Int64Builder),
+    Float(Float64Builder),
+    Decimal(Decimal128Builder),
+    Timestamp(TimestampMicrosecondBuilder),
+    Date(Date32Builder),
+    Text(StringBuilder),
+    Binary(BinaryBuilder),
 }
 
-/// The values of one column.
-#[derive(Debug)]
-pub(super) struct ColumnValues {
-    pub(super) field: Field,
-    /// Whether the value in each row is non-NULL.
-    pub(super) is_present: Vec<bool>,
-    /// The values, in little-endian order. Fixed-width NULLs are stored as zeros.
-    pub(super) bytes: Vec<u8>,
-    /// For variable-width types, 0 followed by the end offset of each value.
-    pub(super) offsets: Vec<i32>,
+/// Evaluates an expression with the typed builder of any variant.
+macro_rules! with_builder {
+    ($column:expr, $builder:ident => $body:expr) => {
+        match $column {
+            ColumnBuilder::Boolean($builder) => $body,
+            ColumnBuilder::TinyInt($builder) => $body,
+            ColumnBuilder::SmallInt($builder) => $body,
+            ColumnBuilder::Integer($builder) => $body,
+            ColumnBuilder::BigInt($builder) => $body,
+            ColumnBuilder::Float($builder) => $body,
+            ColumnBuilder::Decimal($builder) => $body,
+            ColumnBuilder::Timestamp($builder) => $body,
+            ColumnBuilder::Date($builder) => $body,
+            ColumnBuilder::Text($builder) => $body,
+            ColumnBuilder::Binary($builder) => $body,
+        }
+    };
 }
 
-impl ColumnValues {
-    pub(super) fn new(field: Field) -> ColumnValues {
-        ColumnValues { field, is_present: Vec::new(), bytes: Vec::new(), offsets: vec![0] }
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.is_present.clear();
-        self.bytes.clear();
-        self.offsets.truncate(1);
-    }
-
-    /// Appends a value. Booleans are passed as 0 or 1, and dates as days since 1970.
-    #[inline]
-    pub(super) fn push(&mut self, cell: Cell<'_>) -> Result<(), ColumnarError> {
-        use FieldType as To;
-        match (self.field.field_type, cell) {
-            (To::BigInt, Cell::Integer(number)) | (To::Timestamp, Cell::Timestamp(number)) => {
-                self.put(number.to_le_bytes());
+impl ColumnBuilder {
+    pub(super) fn new(field_type: FieldType) -> ColumnBuilder {
+        match field_type {
+            FieldType::Boolean => Self::Boolean(BooleanBuilder::with_capacity(0)),
+            FieldType::TinyInt => Self::TinyInt(Int8Builder::with_capacity(0)),
+            FieldType::SmallInt => Self::SmallInt(Int16Builder::with_capacity(0)),
+            FieldType::Integer => Self::Integer(Int32Builder::with_capacity(0)),
+            FieldType::BigInt => Self::BigInt(Int64Builder::with_capacity(0)),
+            FieldType::Float => Self::Float(Float64Builder::with_capacity(0)),
+            FieldType::Decimal => Self::Decimal(Decimal128Builder::with_capacity(0).with_data_type(DECIMAL)),
+            FieldType::Timestamp => {
+                Self::Timestamp(TimestampMicrosecondBuilder::with_capacity(0).with_timezone("UTC"))
             }
-            (To::Integer | To::Date, Cell::Integer(number)) => {
-                self.put(self.narrow::<i32>(number)?.to_le_bytes());
-            }
-            (To::SmallInt, Cell::Integer(number)) => self.put(self.narrow::<i16>(number)?.to_le_bytes()),
-            (To::TinyInt | To::Boolean, Cell::Integer(number)) => {
-                self.put(self.narrow::<i8>(number)?.to_le_bytes());
-            }
-            (To::Float, Cell::Float(number)) => self.put(number.to_le_bytes()),
-            (To::Float, Cell::Integer(number)) => self.put((number as f64).to_le_bytes()),
-            (To::Decimal, Cell::Decimal(number)) => self.put(number.0.to_le_bytes()),
-            (To::Decimal, Cell::Integer(number)) => self.put(Decimal::from_integer(number).0.to_le_bytes()),
-            (To::Text, Cell::Text(bytes)) | (To::Binary, Cell::Binary(bytes)) => self.put_variable(bytes)?,
-            (field_type, Cell::Null) => match field_type.width() {
-                Some(width) => self.bytes.resize(self.bytes.len() + width, 0),
-                None => self.put_variable(&[])?,
-            },
-            (field_type, _) => {
-                return Err(self.error(format!("value does not match the column type {field_type:?}")));
-            }
+            FieldType::Date => Self::Date(Date32Builder::with_capacity(0)),
+            FieldType::Text => Self::Text(StringBuilder::with_capacity(0, 0)),
+            FieldType::Binary => Self::Binary(BinaryBuilder::with_capacity(0, 0)),
         }
-        self.is_present.push(!matches!(cell, Cell::Null));
-        Ok(())
     }
 
-    #[inline]
-    fn put<const WIDTH: usize>(&mut self, bytes: [u8; WIDTH]) {
-        self.bytes.extend_from_slice(&bytes);
+    /// Appends a value. Booleans are passed as 0 or 1, and dates as days since 1970. Returns `None` if the
+    /// column cannot represent the value.
+    pub(super) fn push(&mut self, cell: Cell<'_>) -> Option<()> {
+        // Arrow's offsets have 32 bits, and its builders panic if they overflow.
+        let fits = |buffered: &[u8], bytes: &[u8]| i32::try_from(buffered.len() + bytes.len()).is_ok();
+        match (self, cell) {
+            (column, Cell::Null) => with_builder!(column, values => values.append_null()),
+            (Self::Boolean(values), Cell::Integer(number)) => values.append_value(number != 0),
+            (Self::TinyInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
+            (Self::SmallInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
+            (Self::Integer(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
+            (Self::Date(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
+            (Self::BigInt(values), Cell::Integer(number)) => values.append_value(number),
+            (Self::Float(values), Cell::Float(number)) => values.append_value(number),
+            (Self::Float(values), Cell::Integer(number)) => values.append_value(number as f64),
+            (Self::Decimal(values), Cell::Decimal(number)) => values.append_value(number.0),
+            (Self::Decimal(values), Cell::Integer(number)) => {
+                values.append_value(Decimal::from_integer(number).0)
+            }
+            (Self::Timestamp(values), Cell::Timestamp(micros)) => values.append_value(micros),
+            (Self::Text(values), Cell::Text(bytes)) if fits(values.values_slice(), bytes) => {
+                values.append_value(str::from_utf8(bytes).ok()?);
+            }
+            (Self::Binary(values), Cell::Binary(bytes)) if fits(values.values_slice(), bytes) => {
+                values.append_value(bytes);
+            }
+            _ => return None,
+        }
+        Some(())
     }
 
-    #[inline]
-    fn put_variable(&mut self, bytes: &[u8]) -> Result<(), ColumnarError> {
-        let end = i32::try_from(self.bytes.len() + bytes.len());
-        self.offsets.push(end.map_err(|_| self.error("a value is too long".to_string()))?);
-        self.bytes.extend_from_slice(bytes);
-        Ok(())
-    }
-
-    #[inline]
-    fn narrow<N: TryFrom<i64>>(&self, number: i64) -> Result<N, ColumnarError> {
-        N::try_from(number)
-            .map_err(|_| self.error(format!("{number} is out of range for {:?}", self.field.field_type)))
-    }
-
-    #[cold]
-    fn error(&self, reason: String) -> ColumnarError {
-        ColumnarError::Column { name: self.field.name.clone(), reason }
+    /// Returns the buffered values and empties the builder.
+    pub(super) fn finish(&mut self) -> ArrayRef {
+        with_builder!(self, values => ArrayBuilder::finish(values))
     }
 }

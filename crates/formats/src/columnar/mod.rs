@@ -3,10 +3,9 @@
 //! [`ColumnarWriter`] and [`write_result_set`] write either format, and [`ParquetReader`] reads Parquet. All
 //! columns are written as nullable, so that files remain compatible across schema changes.
 
-mod arrow;
 mod batch;
+mod parquet_guard;
 mod parquet_read;
-mod parquet_write;
 mod result_set;
 #[cfg(test)]
 mod tests;
@@ -26,6 +25,8 @@ pub enum ColumnarError {
     Width { got: usize, expected: usize },
     #[error("invalid or corrupt Parquet file: {0}")]
     Corrupt(String),
+    #[error(transparent)]
+    Arrow(#[from] arrow_schema::ArrowError),
     #[error(transparent)]
     Parquet(#[from] parquet::errors::ParquetError),
     #[error(transparent)]

@@ -1,59 +1,51 @@
 //! Reads rows from Parquet files. Booleans become TINYINT, dates become TIMESTAMP, and UUIDs become strings.
 //! Nested columns are rejected.
 //!
-//! This is for CLI commands only. The `parquet` crate allocates as much memory as a file's metadata
-//! specifies, so the server must not use it on untrusted files.
+//! This is for CLI commands only. `parquet_guard` validates the metadata, but the `parquet` crate also
+//! allocates from counts inside delta-encoded pages, so the server must not use it on untrusted files.
 
-use super::ColumnarError;
+use super::{
+    ColumnarError,
+    parquet_guard::{catch_corruption, check_footer, check_pages, require},
+};
+use arrow_array::{Array, ArrowPrimitiveType, RecordBatch, cast::AsArray, types::*};
+use arrow_buffer::i256;
+use arrow_schema::{DataType, Schema, TimeUnit};
 use parquet::{
-    basic::{ConvertedType, LogicalType, Repetition, TimeUnit, Type as Physical},
-    column::reader::{ColumnReader, ColumnReaderImpl},
-    data_type::DataType,
-    file::{
-        reader::{ChunkReader, FileReader},
-        serialized_reader::SerializedFileReader,
+    arrow::arrow_reader::{
+        ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
     },
-    schema::types::ColumnDescriptor,
+    basic::{ConvertedType, LogicalType, Type as Physical},
+    file::reader::ChunkReader,
+    schema::types::BasicTypeInfo,
 };
-use std::{
-    panic::{AssertUnwindSafe, catch_unwind},
-    vec,
-};
+use std::sync::Arc;
 use tollgate_schema::{
     types::{Type, VALUE_BYTES_MAX},
     value::{Decimal, Value, decimal::DECIMAL_SCALE, timestamp::MICROS_PER_DAY},
 };
 
-/// The number of rows decoded at a time.
-const CHUNK_ROWS: usize = 1024;
+/// The maximum number of rows decoded at a time.
+const BATCH_ROWS: usize = 1024;
+/// The maximum size of the fixed-width values decoded at a time.
+const BATCH_BYTES: usize = 32 << 20;
+
+/// A value, or the reason that it cannot be represented.
+type Converted = Result<Value, &'static str>;
+/// A function that converts the non-NULL value at an index of an array.
+type Converter = fn(&dyn Array, usize) -> Converted;
 
 /// An iterator over the rows of a Parquet file. It ends after the first error.
 pub struct ParquetReader {
-    file: Box<dyn FileReader>,
+    batches: ParquetRecordBatchReader,
     columns: Vec<(String, Type)>,
-    interpretations: Vec<ColumnInterpretation>,
-    next_group: usize,
-    readers: Vec<ColumnReader>,
-    /// The decoded values of each column that have not been returned yet.
-    chunk: Vec<vec::IntoIter<Value>>,
+    converters: Vec<Converter>,
+    batch: RecordBatch,
+    /// The index of the next row in `batch`.
+    index: usize,
+    rows_read: u64,
+    row_count: u64,
     has_failed: bool,
-}
-
-/// The logical type of a column's physical values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ColumnInterpretation {
-    Plain,
-    Unsigned,
-    Decimal {
-        scale: i32,
-    },
-    /// A time in units of `unit_us` microseconds.
-    Time {
-        unit_us: i64,
-    },
-    Nanoseconds,
-    Text,
-    Uuid,
 }
 
 impl ParquetReader {
@@ -63,25 +55,43 @@ impl ParquetReader {
     ///
     /// Fails if the metadata is corrupt or a column has an unsupported type.
     pub fn open(source: impl ChunkReader + 'static) -> Result<ParquetReader, ColumnarError> {
-        let file = catch_corruption(|| Ok(SerializedFileReader::new(source)?))?;
-        let schema = file.metadata().file_metadata().schema_descr();
-        let (mut columns, mut interpretations) = (Vec::new(), Vec::new());
-        for field in schema.root_schema().get_fields() {
-            if field.is_group() || field.get_basic_info().repetition() == Repetition::REPEATED {
-                return Err(column_error(
-                    field.name(),
-                    "nested columns are not supported; flatten the column or encode it as JSON",
-                ));
+        catch_corruption(|| {
+            check_footer(&source)?;
+            // Ignoring the embedded Arrow schema gives dictionaries, large strings and views the same type.
+            let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
+            let metadata = with_decoded_types(&ArrowReaderMetadata::load(&source, options)?)?;
+            let schema = metadata.schema().clone();
+            let (mut columns, mut converters, mut row_bytes) = (Vec::new(), Vec::new(), 0);
+            for (field, stored) in
+                schema.fields().iter().zip(metadata.parquet_schema().root_schema().get_fields())
+            {
+                let (column_type, convert) = converter(field.data_type(), stored.get_basic_info())
+                    .map_err(|reason| column_error(field.name(), reason))?;
+                columns.push((field.name().clone(), column_type));
+                converters.push(convert);
+                row_bytes += match field.data_type() {
+                    DataType::FixedSizeBinary(bytes) => bytes.unsigned_abs() as usize,
+                    _ => size_of::<i256>(),
+                };
             }
-        }
-        for column in schema.columns() {
-            let interpretation = interpretation(column)?;
-            columns.push((column.name().to_string(), column_type(column.physical_type(), interpretation)));
-            interpretations.push(interpretation);
-        }
-        let (readers, chunk) = (Vec::new(), Vec::new());
-        let file = Box::new(file);
-        Ok(ParquetReader { file, columns, interpretations, next_group: 0, readers, chunk, has_failed: false })
+            require(row_bytes > 0, "the file has no columns")?;
+            require(row_bytes <= BATCH_BYTES, "a row is larger than 32 MiB")?;
+            let row_count = check_pages(&source, metadata.metadata())?;
+            let batches = ParquetRecordBatchReaderBuilder::new_with_metadata(source, metadata)
+                .with_batch_size(BATCH_ROWS.min(BATCH_BYTES / row_bytes))
+                .build()?;
+            let batch = RecordBatch::new_empty(schema);
+            Ok(Self {
+                batches,
+                columns,
+                converters,
+                batch,
+                index: 0,
+                rows_read: 0,
+                row_count,
+                has_failed: false,
+            })
+        })
     }
 
     /// Returns the name of each column and the type that its values are converted to.
@@ -91,33 +101,27 @@ impl ParquetReader {
 
     /// Returns the row count from the file's metadata.
     pub fn row_count(&self) -> u64 {
-        self.file.metadata().file_metadata().num_rows().try_into().unwrap_or(0)
+        self.row_count
     }
 
     fn next_row(&mut self) -> Result<Option<Vec<Value>>, ColumnarError> {
-        loop {
-            let rows = self.chunk.first().map_or(0, ExactSizeIterator::len);
-            if self.chunk.iter().any(|values| values.len() != rows) {
-                return Err(ColumnarError::Corrupt("columns have different lengths".to_string()));
-            }
-            if rows > 0 {
-                return Ok(self.chunk.iter_mut().map(Iterator::next).collect());
-            }
-            self.chunk.clear();
-            for (position, reader) in self.readers.iter_mut().enumerate() {
-                let values = read_chunk(reader, self.interpretations[position], &self.columns[position].0)?;
-                self.chunk.push(values.into_iter());
-            }
-            if self.chunk.iter().all(|values| values.len() == 0) {
-                if self.next_group == self.file.num_row_groups() {
-                    return Ok(None);
-                }
-                let group = self.file.get_row_group(self.next_group)?;
-                let readers = (0..self.columns.len()).map(|position| group.get_column_reader(position));
-                self.readers = readers.collect::<Result<_, _>>()?;
-                self.next_group += 1;
-            }
+        while self.index == self.batch.num_rows() {
+            let Some(batch) = self.batches.next() else {
+                require(self.rows_read == self.row_count, "the pages do not match the row count")?;
+                return Ok(None);
+            };
+            (self.batch, self.index) = (batch?, 0);
         }
+        let mut row = Vec::with_capacity(self.columns.len());
+        for ((array, convert), (name, _)) in
+            self.batch.columns().iter().zip(&self.converters).zip(&self.columns)
+        {
+            let value = if array.is_null(self.index) { Ok(Value::Null) } else { convert(array, self.index) };
+            row.push(value.map_err(|reason| column_error(name, reason))?);
+        }
+        self.index += 1;
+        self.rows_read += 1;
+        Ok(Some(row))
     }
 }
 
@@ -134,155 +138,130 @@ impl Iterator for ParquetReader {
     }
 }
 
-/// Converts Parquet errors and panics to `Corrupt`. The `parquet` crate panics on some corrupt files.
-fn catch_corruption<T>(read: impl FnOnce() -> Result<T, ColumnarError>) -> Result<T, ColumnarError> {
-    match catch_unwind(AssertUnwindSafe(read)) {
-        Ok(Err(ColumnarError::Parquet(error))) => Err(ColumnarError::Corrupt(error.to_string())),
-        Ok(outcome) => outcome,
-        Err(_) => Err(ColumnarError::Corrupt("inconsistent file structure".to_string())),
-    }
-}
-
 fn column_error(name: &str, reason: &str) -> ColumnarError {
     ColumnarError::Column { name: name.to_string(), reason: reason.to_string() }
 }
 
-/// Determines how to interpret a column. This mostly relies on Parquet's legacy `ConvertedType` annotation,
-/// which is the only annotation that old writers set. For newer files, the `parquet` crate derives it from
-/// the `LogicalType` annotation.
-fn interpretation(column: &ColumnDescriptor) -> Result<ColumnInterpretation, ColumnarError> {
-    use ConvertedType as C;
-    Ok(match (column.logical_type_ref(), column.converted_type()) {
-        (Some(LogicalType::Timestamp(time)), _) => match time.unit {
-            TimeUnit::MILLIS => ColumnInterpretation::Time { unit_us: 1000 },
-            TimeUnit::MICROS => ColumnInterpretation::Time { unit_us: 1 },
-            TimeUnit::NANOS => ColumnInterpretation::Nanoseconds,
-        },
-        (Some(LogicalType::Uuid), _) => ColumnInterpretation::Uuid,
-        (Some(LogicalType::Time(_) | LogicalType::Float16), _)
-        | (_, C::TIME_MILLIS | C::TIME_MICROS | C::INTERVAL) => {
-            return Err(column_error(
-                column.name(),
-                "unsupported Parquet type; convert the column to a number or a string",
-            ));
+/// Selects the Arrow type that each column is decoded to.
+fn with_decoded_types(metadata: &ArrowReaderMetadata) -> Result<ArrowReaderMetadata, ColumnarError> {
+    let embedded = ArrowReaderMetadata::try_new(metadata.metadata().clone(), ArrowReaderOptions::new());
+    let embedded = embedded.as_ref().unwrap_or(metadata).schema();
+    let mut fields = Vec::new();
+    for (position, stored) in metadata.parquet_schema().root_schema().get_fields().iter().enumerate() {
+        let field = metadata.schema().fields().get(position);
+        let Some(field) = field.filter(|field| stored.is_primitive() && !field.data_type().is_nested())
+        else {
+            let reason = "nested columns are not supported; flatten the column or encode it as JSON";
+            return Err(column_error(stored.name(), reason));
+        };
+        let data_type = match (field.data_type(), stored.get_physical_type()) {
+            // Views avoid copying a dictionary entry for every row.
+            (DataType::Utf8, _) => DataType::Utf8View,
+            (DataType::Binary, _) => DataType::BinaryView,
+            // The default unit, nanoseconds, wraps around outside the years 1677 to 2262.
+            (DataType::Timestamp(..), Physical::INT96) => DataType::Timestamp(TimeUnit::Microsecond, None),
+            // Parquet has no unit for seconds, so some writers record it only in the embedded Arrow schema.
+            (DataType::Int64, _) => match embedded.field(position).data_type() {
+                time @ (DataType::Timestamp(..) | DataType::Date64) => time.clone(),
+                _ => DataType::Int64,
+            },
+            (other, _) => other.clone(),
+        };
+        fields.push(field.as_ref().clone().with_data_type(data_type));
+    }
+    let options = ArrowReaderOptions::new().with_schema(Arc::new(Schema::new(fields)));
+    Ok(ArrowReaderMetadata::try_new(metadata.metadata().clone(), options)?)
+}
+
+/// Returns the column type and converter for an Arrow type. All integers become BIGINT, because the minimum
+/// value of a narrower type would be read as NULL.
+fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Converter), &'static str> {
+    const TEXT: Type = Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true };
+    const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
+    Ok(match data_type {
+        DataType::Null => (TEXT, |_, _| Ok(Value::Null)),
+        DataType::Boolean => (Type::TinyInt, |array, at| Ok(array.as_boolean().value(at).into())),
+        DataType::Int8 => (Type::BigInt, integer::<Int8Type>),
+        DataType::Int16 => (Type::BigInt, integer::<Int16Type>),
+        DataType::Int32 => (Type::BigInt, integer::<Int32Type>),
+        DataType::Int64 => (Type::BigInt, integer::<Int64Type>),
+        DataType::UInt8 => (Type::BigInt, integer::<UInt8Type>),
+        DataType::UInt16 => (Type::BigInt, integer::<UInt16Type>),
+        DataType::UInt32 => (Type::BigInt, integer::<UInt32Type>),
+        DataType::UInt64 => (Type::BigInt, integer::<UInt64Type>),
+        DataType::Float16 => (Type::Float, float::<Float16Type>),
+        DataType::Float32 => (Type::Float, float::<Float32Type>),
+        DataType::Float64 => (Type::Float, float::<Float64Type>),
+        DataType::Decimal128(..) => (Type::Decimal, |array, at| {
+            let array = array.as_primitive::<Decimal128Type>();
+            decimal(i256::from_i128(array.value(at)), array.scale())
+        }),
+        DataType::Decimal256(..) => (Type::Decimal, |array, at| {
+            let array = array.as_primitive::<Decimal256Type>();
+            decimal(array.value(at), array.scale())
+        }),
+        DataType::Date32 => (Type::Timestamp, time::<Date32Type, MICROS_PER_DAY>),
+        DataType::Date64 => (Type::Timestamp, time::<Date64Type, 1000>),
+        DataType::Timestamp(TimeUnit::Second, _) => (Type::Timestamp, time::<TimestampSecondType, 1_000_000>),
+        DataType::Timestamp(TimeUnit::Millisecond, _) => {
+            (Type::Timestamp, time::<TimestampMillisecondType, 1000>)
         }
-        (_, C::TIMESTAMP_MILLIS) => ColumnInterpretation::Time { unit_us: 1000 },
-        (_, C::TIMESTAMP_MICROS) => ColumnInterpretation::Time { unit_us: 1 },
-        (_, C::DATE) => ColumnInterpretation::Time { unit_us: MICROS_PER_DAY },
-        (_, C::DECIMAL) => ColumnInterpretation::Decimal { scale: column.type_scale() },
-        (_, C::UTF8 | C::ENUM | C::JSON) => ColumnInterpretation::Text,
-        (_, C::UINT_8 | C::UINT_16 | C::UINT_32 | C::UINT_64) => ColumnInterpretation::Unsigned,
-        _ => ColumnInterpretation::Plain,
+        DataType::Timestamp(TimeUnit::Microsecond, _) => {
+            (Type::Timestamp, time::<TimestampMicrosecondType, 1>)
+        }
+        DataType::Timestamp(TimeUnit::Nanosecond, _) => (Type::Timestamp, |array, at| {
+            Ok(Value::Timestamp(array.as_primitive::<TimestampNanosecondType>().value(at).div_euclid(1000)))
+        }),
+        DataType::Utf8View => (TEXT, |array, at| text(array.as_string_view().value(at).as_bytes())),
+        DataType::BinaryView if stored.converted_type() == ConvertedType::ENUM => {
+            (TEXT, |array, at| text(array.as_binary_view().value(at)))
+        }
+        DataType::BinaryView => (BINARY, |array, at| Ok(array.as_binary_view().value(at).into())),
+        DataType::FixedSizeBinary(_) if stored.logical_type_ref() == Some(&LogicalType::Uuid) => (TEXT, uuid),
+        DataType::FixedSizeBinary(_) => {
+            (BINARY, |array, at| Ok(array.as_fixed_size_binary().value(at).into()))
+        }
+        _ => return Err("unsupported Parquet type; convert the column to a number or a string"),
     })
 }
 
-/// Maps a Parquet type to a column type. All integers become BIGINT, because the minimum value of a narrower
-/// type would be read as NULL.
-fn column_type(physical: Physical, interpretation: ColumnInterpretation) -> Type {
-    match (physical, interpretation) {
-        (_, ColumnInterpretation::Decimal { .. }) => Type::Decimal,
-        (Physical::INT96, _) | (_, ColumnInterpretation::Time { .. } | ColumnInterpretation::Nanoseconds) => {
-            Type::Timestamp
-        }
-        (_, ColumnInterpretation::Text | ColumnInterpretation::Uuid) => {
-            Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }
-        }
-        (Physical::BOOLEAN, _) => Type::TinyInt,
-        (Physical::INT32 | Physical::INT64, _) => Type::BigInt,
-        (Physical::FLOAT | Physical::DOUBLE, _) => Type::Float,
-        (Physical::BYTE_ARRAY | Physical::FIXED_LEN_BYTE_ARRAY, _) => {
-            Type::Varbinary { max: VALUE_BYTES_MAX }
-        }
-    }
+fn integer<T: ArrowPrimitiveType<Native: TryInto<i64>>>(array: &dyn Array, at: usize) -> Converted {
+    let number = array.as_primitive::<T>().value(at).try_into();
+    number.map(Value::BigInt).map_err(|_| "value is out of range for BIGINT; convert the column to a decimal")
 }
 
-fn read_chunk(
-    reader: &mut ColumnReader,
-    interpretation: ColumnInterpretation,
-    name: &str,
-) -> Result<Vec<Value>, ColumnarError> {
-    match reader {
-        ColumnReader::BoolColumnReader(reader) => read(reader, name, |flag| Ok(flag.into())),
-        ColumnReader::Int32ColumnReader(reader) => read(reader, name, |number| match interpretation {
-            ColumnInterpretation::Unsigned => Ok(Value::BigInt(number.cast_unsigned().into())),
-            _ => from_integer(number.into(), interpretation),
-        }),
-        ColumnReader::Int64ColumnReader(reader) => {
-            read(reader, name, |number| from_integer(number, interpretation))
-        }
-        ColumnReader::Int96ColumnReader(reader) => {
-            read(reader, name, |time| Ok(Value::Timestamp(time.to_micros())))
-        }
-        ColumnReader::FloatColumnReader(reader) => read(reader, name, |number| Ok(f64::from(number).into())),
-        ColumnReader::DoubleColumnReader(reader) => read(reader, name, |number| Ok(number.into())),
-        ColumnReader::ByteArrayColumnReader(reader) => {
-            read(reader, name, |bytes| from_bytes(bytes.data(), interpretation))
-        }
-        ColumnReader::FixedLenByteArrayColumnReader(reader) => {
-            read(reader, name, |bytes| from_bytes(bytes.data(), interpretation))
-        }
-    }
+fn float<T: ArrowPrimitiveType<Native: Into<f64>>>(array: &dyn Array, at: usize) -> Converted {
+    Ok(Value::Float(array.as_primitive::<T>().value(at).into()))
 }
 
-fn read<T: DataType>(
-    reader: &mut ColumnReaderImpl<T>,
-    name: &str,
-    convert: impl Fn(T::T) -> Result<Value, &'static str>,
-) -> Result<Vec<Value>, ColumnarError> {
-    let (mut levels, mut present) = (Vec::new(), Vec::new());
-    let (rows, ..) = reader.read_records(CHUNK_ROWS, Some(&mut levels), None, &mut present)?;
-    let mut present = present.into_iter();
-    // Required columns have no definition levels.
-    let value = |row: usize| match levels.get(row) {
-        Some(0) => Ok(Value::Null),
-        _ => convert(present.next().ok_or("a value is missing")?),
-    };
-    (0..rows).map(value).collect::<Result<_, _>>().map_err(|reason| column_error(name, reason))
+fn time<T: ArrowPrimitiveType<Native: Into<i64>>, const UNIT_US: i64>(
+    array: &dyn Array,
+    at: usize,
+) -> Converted {
+    let units: i64 = array.as_primitive::<T>().value(at).into();
+    units.checked_mul(UNIT_US).map(Value::Timestamp).ok_or("value is out of range for TIMESTAMP")
 }
-
-fn from_integer(number: i64, interpretation: ColumnInterpretation) -> Result<Value, &'static str> {
-    match interpretation {
-        ColumnInterpretation::Decimal { scale } => from_decimal(number.into(), scale),
-        ColumnInterpretation::Time { unit_us } => {
-            number.checked_mul(unit_us).map(Value::Timestamp).ok_or("value is out of range for TIMESTAMP")
-        }
-        ColumnInterpretation::Nanoseconds => Ok(Value::Timestamp(number.div_euclid(1000))),
-        ColumnInterpretation::Unsigned if number < 0 => {
-            Err("value is out of range for BIGINT; convert the column to a decimal")
-        }
-        _ => Ok(Value::BigInt(number)),
-    }
-}
-
-const DECIMAL_OVERFLOW: &str = "value is out of range for DECIMAL, which allows 26 digits before the point";
 
 /// Rescales a decimal to 12 fractional digits, rounding half away from zero.
-fn from_decimal(digits: i128, scale: i32) -> Result<Value, &'static str> {
-    let factor = 10_i128.checked_pow(scale.abs_diff(DECIMAL_SCALE as i32)).ok_or(DECIMAL_OVERFLOW)?;
-    let unscaled = match scale <= DECIMAL_SCALE as i32 {
+fn decimal(digits: i256, scale: i8) -> Converted {
+    let factor = i256::from_i128(10).checked_pow(scale.abs_diff(DECIMAL_SCALE as i8).into());
+    let unscaled = factor.and_then(|factor| match scale <= DECIMAL_SCALE as i8 {
         true => digits.checked_mul(factor),
-        false => Some(digits / factor + digits % factor / (factor / 2)),
-    };
-    unscaled.and_then(Decimal::from_unscaled).map(Value::Decimal).ok_or(DECIMAL_OVERFLOW)
+        false => Some(digits / factor + digits % factor / (factor / i256::from_i128(2))),
+    });
+    let value = unscaled.and_then(i256::to_i128).and_then(Decimal::from_unscaled).map(Value::Decimal);
+    value.ok_or("value is out of range for DECIMAL, which allows 26 digits before the point")
 }
 
-fn from_bytes(bytes: &[u8], interpretation: ColumnInterpretation) -> Result<Value, &'static str> {
-    match interpretation {
-        ColumnInterpretation::Text => {
-            str::from_utf8(bytes).map(Value::from).map_err(|_| "string is not valid UTF-8")
-        }
-        ColumnInterpretation::Decimal { scale } => {
-            let sign = if bytes.first().is_some_and(|byte| *byte >= 0x80) { -1 } else { 0 };
-            let shift = |number: i128, byte: &u8| Some(number.checked_mul(256)? | i128::from(*byte));
-            from_decimal(bytes.iter().try_fold(sign, shift).ok_or(DECIMAL_OVERFLOW)?, scale)
-        }
-        ColumnInterpretation::Uuid => {
-            let digits = |(at, byte)| match at {
-                4 | 6 | 8 | 10 => format!("-{byte:02x}"),
-                _ => format!("{byte:02x}"),
-            };
-            Ok(Value::Varchar(bytes.iter().enumerate().map(digits).collect()))
-        }
-        _ => Ok(bytes.into()),
-    }
+/// Validates a string. The `parquet` crate does not validate JSON and ENUM columns.
+fn text(bytes: &[u8]) -> Converted {
+    str::from_utf8(bytes).map(Value::from).map_err(|_| "string is not valid UTF-8")
+}
+
+fn uuid(array: &dyn Array, at: usize) -> Converted {
+    let digits = |(position, byte)| match position {
+        4 | 6 | 8 | 10 => format!("-{byte:02x}"),
+        _ => format!("{byte:02x}"),
+    };
+    Ok(Value::Varchar(array.as_fixed_size_binary().value(at).iter().enumerate().map(digits).collect()))
 }

@@ -1,7 +1,11 @@
-//! Parquet round trips. `tests/compat/lake` tests third-party readers and writers.
+//! Parquet round trips and corrupt files. `tests/compat/lake` tests third-party readers and writers.
 
 use super::*;
+use arrow_array::{types::*, *};
+use arrow_buffer::i256;
 use bytes::Bytes;
+use parquet::{arrow::ArrowWriter, basic::Compression, file::properties::WriterProperties};
+use std::sync::Arc;
 use tollgate_schema::value::{Decimal, Value};
 
 fn file(fields: &[Field], rows: &[Vec<Value>]) -> Result<Bytes, ColumnarError> {
@@ -77,4 +81,71 @@ fn corrupt_file_is_rejected() {
         rows_of(corrupt.into()).is_err()
     };
     assert!((0..whole.len()).step_by(3).filter(is_rejected).count() > 50);
+}
+
+fn foreign_file(array: ArrayRef, codec: Compression) -> Vec<u8> {
+    let batch = RecordBatch::try_from_iter([("c", array)]).unwrap();
+    let properties = WriterProperties::builder().set_compression(codec).build();
+    let mut writer = ArrowWriter::try_new(Vec::new(), batch.schema(), Some(properties)).unwrap();
+    writer.write(&batch).unwrap();
+    writer.into_inner().unwrap()
+}
+
+#[test]
+fn foreign_types_are_converted_or_rejected() {
+    let wide = |digits: i128, zeros, scale| {
+        let digits = i256::from_i128(digits) * i256::from_i128(10).wrapping_pow(zeros);
+        Arc::new(Decimal256Array::from(vec![digits]).with_precision_and_scale(76, scale).unwrap())
+    };
+    let half = <Float16Type as ArrowPrimitiveType>::Native::from_f32(1.5);
+    let cases: Vec<(ArrayRef, Result<Value, &str>)> = vec![
+        (wide(-125, 58, 60), Ok(Decimal::new(-125, 2).into())),
+        (wide(-15, 47, 60), Ok(Decimal(-2).into())),
+        (wide(1, 26, 0), Err("out of range for DECIMAL")),
+        (wide(1, 75, 12), Err("out of range for DECIMAL")),
+        (Arc::new(UInt8Array::from(vec![255])), Ok(Value::BigInt(255))),
+        (Arc::new(UInt64Array::from(vec![u64::MAX])), Err("out of range for BIGINT")),
+        (Arc::new(Float16Array::from(vec![half])), Ok(1.5.into())),
+        (Arc::new(Date32Array::from(vec![-1])), Ok(Value::Timestamp(-86_400_000_000))),
+        (Arc::new(TimestampSecondArray::from(vec![2])), Ok(Value::Timestamp(2_000_000))),
+        (Arc::new(Date64Array::from(vec![86_400_000])), Ok(Value::Timestamp(86_400_000_000))),
+        (Arc::new(TimestampNanosecondArray::from(vec![-1])), Ok(Value::Timestamp(-1))),
+        (Arc::new(TimestampMillisecondArray::from(vec![i64::MAX])), Err("out of range for TIMESTAMP")),
+        (Arc::new(LargeStringArray::from(vec!["a"])), Ok("a".into())),
+        (Arc::new(Int8DictionaryArray::from_iter(["a"])), Ok("a".into())),
+        (Arc::new(NullArray::new(1)), Ok(Value::Null)),
+        (Arc::new(Time32MillisecondArray::from(vec![1])), Err("column c: unsupported Parquet type")),
+    ];
+    for (array, expected) in cases {
+        let rows = rows_of(foreign_file(array, Compression::LZ4_RAW).into());
+        match expected {
+            Ok(value) => assert_eq!(rows.unwrap(), [[value]]),
+            Err(reason) => assert!(rows.unwrap_err().to_string().contains(reason), "{reason}"),
+        }
+    }
+}
+
+#[test]
+fn hostile_sizes_are_rejected_before_decoding() {
+    let footer = |bytes: &[u8]| [b"PAR1", bytes, &(bytes.len() as u32).to_le_bytes(), b"PAR1"].concat();
+    // Replaces the uncompressed size in the header of the dictionary page, which has 8 entries.
+    let page = |codec, size: &[u8]| {
+        let file = foreign_file(Arc::new(Int32Array::from_iter_values(0..8)), codec);
+        [&file[..7], size, &file[8..]].concat()
+    };
+    let deep =
+        [b"\x29\xfc\x80\x80\x01", &b"\x35\x00\x18\x01a\x15\x02\x00".repeat(1 << 14)[..], b"\0"].concat();
+    for (file, expected) in [
+        (footer(b"\x49\xfc\xff\xff\xff\xff\x07\x00"), "truncated"),
+        (footer(b"\x29\x1c\x48\x01a\x15\xfe\xff\xff\xff\x0f\x00\x00"), "schema is incomplete"),
+        (footer(&deep), "nested too deeply"),
+        (footer(&[0x1c; 1000]), "nested too deeply"),
+        (page(Compression::SNAPPY, b"\xfe\xff\xff\xff\x0f"), "larger than 512 MiB"),
+        (page(Compression::SNAPPY, &[2]), "inconsistent sizes"),
+        (page(Compression::GZIP(Default::default()), &[20]), "expands beyond"),
+        (page(Compression::BROTLI(Default::default()), &[20]), "expands beyond"),
+    ] {
+        let error = rows_of(file.into()).unwrap_err().to_string();
+        assert!(error.contains(expected), "{expected}: {error}");
+    }
 }

@@ -1,12 +1,16 @@
 //! Buffers rows and writes them in batches, as Arrow or Parquet.
 
-use super::{
-    ColumnarError, Field, arrow,
-    batch::ColumnValues,
-    parquet_write::{self, ParquetFile},
-};
+use super::{ColumnarError, Field, batch::ColumnBuilder};
 use crate::cells::{Cell, Cells, Column};
-use std::io::Write;
+use arrow_array::{RecordBatch, RecordBatchOptions};
+use arrow_ipc::writer::StreamWriter;
+use arrow_schema::{Schema, SchemaRef};
+use parquet::{
+    arrow::{ArrowWriter, arrow_writer::ArrowWriterOptions},
+    basic::Compression,
+    file::properties::WriterProperties,
+};
+use std::{io::Write, sync::Arc};
 use tollgate_schema::{catalog::TableDef, row::RowRef, value::Value};
 
 /// The maximum row count of an Arrow batch or Parquet row group. It is close to DuckDB's default, and lets
@@ -26,7 +30,9 @@ pub enum ColumnarFormat {
 /// A writer for one file. It must be discarded after an error.
 pub struct ColumnarWriter<W: Write + Send> {
     output: Output<W>,
-    columns: Vec<ColumnValues>,
+    fields: Vec<Field>,
+    schema: SchemaRef,
+    columns: Vec<ColumnBuilder>,
     /// The number of rows in the current batch.
     rows: usize,
     variable_bytes: usize,
@@ -34,8 +40,8 @@ pub struct ColumnarWriter<W: Write + Send> {
 }
 
 enum Output<W: Write + Send> {
-    Arrow(W),
-    Parquet(Box<ParquetFile<W>>),
+    Arrow(Box<StreamWriter<W>>),
+    Parquet(Box<ArrowWriter<W>>),
 }
 
 /// Accessors for the visible columns of a table or stream, which read directly from stored rows.
@@ -58,20 +64,24 @@ impl<W: Write + Send> ColumnarWriter<W> {
     pub fn new(
         format: ColumnarFormat,
         fields: impl IntoIterator<Item = Field>,
-        mut out: W,
+        out: W,
     ) -> Result<ColumnarWriter<W>, ColumnarError> {
         let fields = with_distinct_names(fields);
+        let schema = schema_of(&fields);
         let output = match format {
-            ColumnarFormat::Arrow => {
-                arrow::write_schema(&fields, &mut out)?;
-                Output::Arrow(out)
+            ColumnarFormat::Arrow => Output::Arrow(Box::new(StreamWriter::try_new(out, &schema)?)),
+            ColumnarFormat::Parquet => {
+                let options = ArrowWriterOptions::new()
+                    .with_properties(WriterProperties::builder().set_compression(Compression::SNAPPY).build())
+                    .with_schema_root("schema".to_string())
+                    .with_skip_arrow_metadata(true);
+                Output::Parquet(Box::new(ArrowWriter::try_new_with_options(out, schema.clone(), options)?))
             }
-            ColumnarFormat::Parquet => Output::Parquet(Box::new(parquet_write::begin(&fields, out)?)),
         };
-        let row_bytes: usize = fields.iter().map(|field| field.field_type.width().unwrap_or(4)).sum();
-        let batch_rows = BATCH_ROWS.min(BATCH_BYTES / row_bytes.max(1));
-        let columns = fields.into_iter().map(ColumnValues::new).collect();
-        Ok(ColumnarWriter { output, columns, rows: 0, variable_bytes: 0, batch_rows })
+        let widths = schema.fields().iter().map(|field| field.data_type().primitive_width().unwrap_or(4));
+        let batch_rows = BATCH_ROWS.min(BATCH_BYTES / widths.sum::<usize>().max(1));
+        let columns = fields.iter().map(|field| ColumnBuilder::new(field.field_type)).collect();
+        Ok(ColumnarWriter { output, fields, schema, columns, rows: 0, variable_bytes: 0, batch_rows })
     }
 
     /// Adds a row of values.
@@ -107,7 +117,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
             self.write_batch()?;
         }
         let mut out = match self.output {
-            Output::Arrow(mut out) => arrow::write_end(&mut out).map(|()| out)?,
+            Output::Arrow(stream) => stream.into_inner()?,
             Output::Parquet(file) => file.into_inner()?,
         };
         out.flush()?;
@@ -124,7 +134,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
         if let Cell::Text(bytes) | Cell::Binary(bytes) = cell {
             self.variable_bytes += bytes.len();
         }
-        self.columns[position].push(cell)
+        self.columns[position].push(cell).ok_or_else(|| mismatch(&self.fields[position], cell))
     }
 
     pub(super) fn end_row(&mut self) -> Result<(), ColumnarError> {
@@ -134,14 +144,35 @@ impl<W: Write + Send> ColumnarWriter<W> {
     }
 
     fn write_batch(&mut self) -> Result<(), ColumnarError> {
+        let arrays = self.columns.iter_mut().map(ColumnBuilder::finish).collect();
+        let options = RecordBatchOptions::new().with_row_count(Some(self.rows));
+        let batch = RecordBatch::try_new_with_options(self.schema.clone(), arrays, &options)?;
         match &mut self.output {
-            Output::Arrow(out) => arrow::write_batch(&self.columns, self.rows, out)?,
-            Output::Parquet(file) => parquet_write::write_row_group(&self.columns, file)?,
+            Output::Arrow(stream) => stream.write(&batch)?,
+            // Flushing ends the row group, which would otherwise accumulate in memory.
+            Output::Parquet(file) => file.write(&batch).and_then(|()| file.flush())?,
         }
-        self.columns.iter_mut().for_each(ColumnValues::clear);
         (self.rows, self.variable_bytes) = (0, 0);
         Ok(())
     }
+}
+
+/// Returns the schema of a file. Columns have no field IDs, so that Iceberg maps them by name.
+fn schema_of(fields: &[Field]) -> SchemaRef {
+    let nullable = |field: &Field| {
+        let empty = ColumnBuilder::new(field.field_type).finish();
+        arrow_schema::Field::new(&field.name, empty.data_type().clone(), true)
+    };
+    Arc::new(Schema::new(fields.iter().map(nullable).collect::<Vec<_>>()))
+}
+
+#[cold]
+fn mismatch(Field { name, field_type }: &Field, cell: Cell<'_>) -> ColumnarError {
+    let reason = match cell {
+        Cell::Integer(number) => format!("{number} is out of range for {field_type:?}"),
+        _ => format!("value does not match the column type {field_type:?}"),
+    };
+    ColumnarError::Column { name: name.clone(), reason }
 }
 
 fn cell_of(value: &Value) -> Cell<'_> {
