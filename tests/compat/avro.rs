@@ -1,4 +1,4 @@
-//! Tests Avro topics and the schema registry with Confluent's Python client. Covers both the built-in
+//! Tests record formats and the schema registry with Confluent's Python client. Covers both the built-in
 //! registry and an external one, including recovery after a crash.
 
 use crate::{
@@ -152,5 +152,65 @@ fn undecodable_records_become_dead_letters() {
         "parameter card_id (position 0)",
     ] {
         assert!(reasons.iter().any(|reason| reason.contains(part)), "{part}: {reasons:#?}");
+    }
+}
+
+/// Sends the same nested record in each format, to a table and to a policy that tokenizes one of its fields.
+#[test]
+fn nested_records_reach_tables_and_policies_in_every_format() {
+    const FORMATS: [&str; 3] = ["avro", "json", "protobuf"];
+    let directory = tempfile::tempdir().unwrap();
+    let pack = directory.path().join("pay");
+    let mut schema = String::new();
+    std::fs::create_dir(&pack).unwrap();
+    for format in FORMATS {
+        for table in ["rows", "events"] {
+            schema += &format!(
+                "CREATE TABLE {format}_{table} (id BIGINT NOT NULL, at TIMESTAMP NOT NULL, amount DECIMAL,
+                   device_os VARCHAR(9), tagged TINYINT, pan VARCHAR(64 BYTES));
+                 PARTITION TABLE {format}_{table} ON COLUMN id;"
+            );
+        }
+        schema +=
+            &format!("CREATE TOPIC {format}_in EXECUTE PROCEDURE {format}_rows.insert FORMAT {format};");
+        let at = if format == "avro" { "milliseconds(at)" } else { "at" };
+        let policy = format!(
+            "policy = 'pay_{format}'
+             event = {{ table = '{format}_events', time = 'at', time_mode = 'replay', tokens = ['pan'] }}
+             entities = {{ payer = 'id' }}
+             otherwise = {{ action = 'PASS' }}
+             rule = [{{ name = 'never', when = 'id < 0', action = 'REFUSE' }}]
+             [kafka]
+             topic = '{format}_policy'
+             format = '{format}'
+             [kafka.record]
+             id = 'id'
+             at = '{at}'
+             amount = 'amount'
+             device_os = 'device.os'
+             tagged = 'given(tags)'
+             pan = 'device.pan'"
+        );
+        std::fs::write(pack.join(format!("{format}.toml")), policy).unwrap();
+    }
+    std::fs::write(pack.join("schema.sql"), schema).unwrap();
+    let (keys, shell) = ("token_key_file = 'key'", "echo a-key-that-is-long-enough-for-tokens >key");
+    let registry = Server::start();
+    let dynamic_sections = format!("[schema_registry]\nurl = 'http://{}'\n", registry.http);
+    let server =
+        Server::with(&Settings { packs: vec![pack], keys, shell, dynamic_sections, ..Settings::default() });
+    let mut command = tools::kafka::python("confluent-kafka", "nested_records.py");
+    programs::run(command.arg(server.kafka.to_string()).arg("produce").arg(registry.http.to_string()));
+    for format in FORMATS {
+        for (table, condition) in
+            [("rows", "pan IS NULL"), ("events", "tagged = 1 AND pan <> '4111111111111111'")]
+        {
+            let query = format!(
+                "SELECT id FROM {format}_{table} WHERE at = '2026-03-02 10:00:00.25' AND amount = 12.5 \
+                 AND device_os = 'linux' AND {condition}"
+            );
+            let found = line::succeed(&mut server.connect(), "@AdHoc", &[query.as_str().into()]);
+            assert_eq!(found, Some(Value::BigInt(7)), "{query}");
+        }
     }
 }

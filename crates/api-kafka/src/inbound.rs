@@ -13,7 +13,7 @@ use tollgate_engine::{
     call::{Call, PartitionId, Target},
     ingest_batch::{self, IngestCall, IngestHeader, IngestRecord, IngestWriter},
 };
-use tollgate_formats::{DecodeError, Decoder};
+use tollgate_formats::{DecodeError, Decoder, split_header};
 use tollgate_node::calls::{
     router::CallRouter,
     system::{CallHandle, SystemCalls},
@@ -270,6 +270,8 @@ struct RecordReader<'a> {
     router: &'a CallRouter,
     procedure: &'a Procedure,
     decoder: Arc<Decoder>,
+    /// The version of the policy whose fields `decoder` selects, if its records are Avro or Protobuf.
+    decoder_policy: Option<&'a Policy>,
     policy: Option<&'a Policy>,
     /// The policy, if records need translation because they are bank messages or have fields to tokenize.
     translating_policy: Option<&'a Policy>,
@@ -295,6 +297,9 @@ impl<'a> RecordReader<'a> {
             router,
             procedure: &registered.procedure,
             decoder: topic.decoder(),
+            decoder_policy: topic.policy.as_deref().filter(|policy| {
+                policy.trigger.kafka.iter().any(|endpoint| endpoint.schema_format.is_some())
+            }),
             policy,
             translating_policy,
         })
@@ -303,17 +308,24 @@ impl<'a> RecordReader<'a> {
     /// Appends the parameter set of a record, using the policy's field mapping if it has one. Appends nothing
     /// on error.
     fn decode(&self, key: Option<&[u8]>, value: Option<&[u8]>, out: &mut Vec<u8>) -> Result<(), DecodeError> {
-        let Some((policy, endpoint)) =
-            self.policy.and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
+        let Some((policy, endpoint)) = self
+            .decoder_policy
+            .or(self.policy)
+            .and_then(|policy| Some((policy, policy.trigger.kafka.as_ref()?)))
         else {
             return self.decoder.decode(key, value, out);
         };
         let value =
             value.ok_or_else(|| DecodeError::Malformed { reason: "the record has no value".to_string() })?;
         let start = out.len();
-        json_event::read(value, &endpoint.inputs, &policy.event.parameters, out)
-            .inspect_err(|_| out.truncate(start))
-            .map_err(decode_error)
+        let (inputs, parameters) = (&endpoint.inputs, &policy.event.parameters);
+        let result = if self.decoder_policy.is_some() {
+            let members = self.decoder.members(value)?;
+            json_event::convert(members.iter().map(|member| Ok(member.as_deref())), inputs, parameters, out)
+        } else {
+            json_event::read(split_header(value).map_or(value, |(_, data)| data), inputs, parameters, out)
+        };
+        result.inspect_err(|_| out.truncate(start)).map_err(decode_error)
     }
 
     /// Returns the tokenized events in a record.
@@ -325,7 +337,7 @@ impl<'a> RecordReader<'a> {
     ) -> Result<Vec<Event>, DecodeError> {
         let token_key = self.router.token_key();
         let sets = match &policy.trigger.kafka {
-            Some(endpoint) => {
+            Some(endpoint) if !matches!(endpoint.format, Format::Json) => {
                 let message = endpoint.format.read(
                     value.unwrap_or_default(),
                     &endpoint.inputs,
@@ -333,9 +345,9 @@ impl<'a> RecordReader<'a> {
                 );
                 message.map_err(decode_error)?.tokenized_events(policy, token_key, clock::wall_us())
             }
-            None => {
+            _ => {
                 let mut set = Vec::new();
-                self.decoder.decode(key, value, &mut set)?;
+                self.decode(key, value, &mut set)?;
                 tokens::tokenize(&policy.event, &policy.trigger, token_key, &set).map(|set| vec![set])
             }
         };

@@ -202,7 +202,7 @@ async fn add_partition_calls(
             let text = format!("topic {} is read-only; only procedures can write to its stream", topic.name);
             return Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, text));
         }
-        Content::MissingProcedure(reason) => {
+        Content::MissingProcedure(reason) | Content::MissingFormat(reason) => {
             return Err(ProduceError::new(ErrorCode::PolicyViolation, reason));
         }
         Content::Log { .. } => {

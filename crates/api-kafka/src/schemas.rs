@@ -1,4 +1,4 @@
-//! Schema registry integration for Avro topics.
+//! Schema registry integration for Avro and Protobuf topics.
 //!
 //! A stream's schemas are registered before its first row is served. A producer's schema is fetched when a
 //! record first uses it. Subjects follow Confluent's topic name strategy.
@@ -9,7 +9,12 @@ use crate::{
     topics::{Content, ProcedureTopic, Topic},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tollgate_formats::{Decoder, FormatError, Member, WriterSchema, schema::SchemaType};
 use tollgate_protocol::kafka::messages::ErrorCode;
+use tollgate_rules::{
+    Policy,
+    model::{Conversion, SchemaFormat},
+};
 use tollgate_services::schema_registry::SchemasError;
 use tollgate_sys::{clock, offload};
 
@@ -52,6 +57,25 @@ pub(crate) async fn ensure_registered(broker: &Arc<KafkaBroker>, topic: &Topic) 
     stream.encoder().is_some()
 }
 
+/// Returns the decoder for a policy whose `[kafka]` section selects Avro or Protobuf.
+pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Decoder, FormatError>> {
+    let endpoint = policy?.trigger.kafka.as_ref()?;
+    let schema_type = match endpoint.schema_format? {
+        SchemaFormat::Avro => SchemaType::Avro,
+        SchemaFormat::Protobuf => SchemaType::Protobuf,
+    };
+    let members = endpoint.inputs.iter().zip(&policy?.event.parameters).map(|(input, parameter)| Member {
+        path: input.path.clone(),
+        column_type: parameter.column_type,
+        unit_us: match input.conversion {
+            Conversion::Seconds => 1_000_000,
+            Conversion::Milliseconds => 1_000,
+            Conversion::Value | Conversion::Given | Conversion::Bin => 1,
+        },
+    });
+    Some(Decoder::for_members(members.collect(), schema_type))
+}
+
 /// Fetches schemas by ID and adds them to the topic's decoder. IDs that are not in the registry are skipped.
 pub(crate) async fn fetch_missing(
     broker: &Arc<KafkaBroker>,
@@ -64,9 +88,13 @@ pub(crate) async fn fetch_missing(
     }
     let deadline = clock::now() + FETCH_TIMEOUT;
     for &id in ids {
-        let text = loop {
-            match broker.context.schemas.text(id).await {
-                Ok(text) => break text,
+        let schema = loop {
+            match broker.context.schemas.source(id).await {
+                Ok(None) => break None,
+                Ok(Some(source)) => {
+                    break Some(offload::run(async { procedure.decoder().prepare_schema(&source) }).await);
+                }
+                Err(SchemasError::Reference(reason)) => break Some(WriterSchema::invalid(reason)),
                 Err(error @ SchemasError::Corrupt(_)) => {
                     return Err(ProduceError::new(ErrorCode::UnknownServerError, error.to_string()));
                 }
@@ -76,8 +104,8 @@ pub(crate) async fn fetch_missing(
                 Err(_) => tokio::time::sleep(FETCH_RETRY_DELAY).await,
             }
         };
-        if let Some(text) = text {
-            offload::run(async { procedure.add_schema(id, &text) }).await;
+        if let Some(schema) = schema {
+            procedure.add_schema(id, schema);
         }
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Tracing spans for sampled records that become procedure calls.
 //!
-//! A span lasts from the arrival of the batch until the response. Only the record's `traceparent` header is
-//! read.
+//! A span lasts from the arrival of the batch until the response. Only the record's `traceparent` and
+//! `tracestate` headers are read.
 
 use crate::{broker::KafkaBroker, topics::ProcedureTopic};
 use std::sync::Arc;
@@ -31,9 +31,9 @@ impl Spans {
         while spans.len() < limits::SPANS_PER_BATCH_MAX
             && let Some(Ok(record)) = records.next_ref()
         {
-            let traceparent = record.headers.iter().rfind(|(key, _)| *key == b"traceparent");
-            let traceparent = traceparent.and_then(|(_, value)| *value);
-            let Some(mut span) = tracer.begin(SpanKind::Consumer, traceparent) else { continue };
+            let header = |name: &[u8]| record.headers.iter().rfind(|(key, _)| *key == name)?.1;
+            let Some(mut span) = tracer.begin(SpanKind::Consumer, header(b"traceparent")) else { continue };
+            span.add_trace_state(header(b"tracestate").unwrap_or_default());
             span.name = format!("process {topic}");
             span.attributes = vec![
                 ("messaging.system", text("kafka")),

@@ -1,7 +1,7 @@
 //! The topic catalog: topics declared in the schema or configuration, their dead letter topics, and topics
 //! created by clients.
 
-use crate::settings::Settings;
+use crate::{schemas, settings::Settings};
 use parking_lot::RwLock;
 use rustc_hash::FxHashMap;
 use std::{
@@ -15,7 +15,7 @@ use std::{
 use tollgate_config::TopicConfig;
 use tollgate_engine::high_watermarks::{HighWatermarks, StreamWatermarks, TopicWatermarks};
 use tollgate_formats::{
-    Decoder, Encoder, FormatError, Options,
+    Decoder, Encoder, FormatError, Options, WriterSchema,
     topic_identity::{TopicId, dead_letters_of, declared_id, export_errors_of, number_of},
 };
 use tollgate_procedures::{Kind, builtin::logs::LogRead};
@@ -75,6 +75,9 @@ pub(crate) enum Content {
     /// A procedure that this server does not have. Records are rejected with this message. The topic and its
     /// dead letters are preserved for a server that has the procedure.
     MissingProcedure(String),
+    /// A procedure whose record format this build lacks. Records are rejected with this message instead of
+    /// becoming dead letters.
+    MissingFormat(String),
     /// A log that stores record batches verbatim.
     Log {
         /// Whether a client created the topic. Clients can alter and delete only such topics.
@@ -201,8 +204,8 @@ impl ProcedureTopic {
     }
 
     /// Adds a writer schema to the decoder.
-    pub(crate) fn add_schema(&self, id: u32, text: &str) {
-        Arc::make_mut(&mut self.decoder.write()).add_schema(id, text);
+    pub(crate) fn add_schema(&self, id: u32, schema: WriterSchema) {
+        Arc::make_mut(&mut self.decoder.write()).add_schema(id, schema);
     }
 }
 
@@ -231,8 +234,8 @@ impl Topics {
         for DeclaredTopic { topic, declaration } in declared {
             let name = topic.name.clone();
             if before.get(&name) != Some(&declaration) {
-                if let Content::MissingProcedure(reason) = &topic.content {
-                    tracing::warn!("{reason}");
+                if let Content::MissingProcedure(reason) | Content::MissingFormat(reason) = &topic.content {
+                    tracing::warn!(topic = name, "{reason}");
                 }
                 self.put(topic);
             }
@@ -258,6 +261,13 @@ impl Topics {
         for DeclaredTopic { topic, .. } in
             self.declared(registry, configured, partitions, &is_already_declared)?
         {
+            if let Content::MissingFormat(reason) = &topic.content
+                && !self
+                    .named(&topic.name)
+                    .is_some_and(|current| matches!(current.content, Content::MissingFormat(_)))
+            {
+                return Err(TopicError { topic: topic.name, reason: reason.clone() });
+            }
             let has_procedure = self
                 .named(&topic.name)
                 .is_some_and(|current| matches!(current.content, Content::Procedure(_)));
@@ -314,7 +324,7 @@ impl Topics {
                     });
                     format!("{} {:?} {events:?}", topic.procedure, procedure.parameters)
                 }
-                Content::MissingProcedure(reason) => reason.clone(),
+                Content::MissingProcedure(reason) | Content::MissingFormat(reason) => reason.clone(),
                 Content::Log { .. } => String::new(),
             };
             let declaration = Some((def.clone(), format!("{config:?} {target}")));
@@ -434,7 +444,14 @@ impl Topics {
                 if policy.is_none() && !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
                     return Err(format!("procedure {name} must be partitioned on one of its parameters"));
                 }
-                let decoder = Decoder::new(&registered.parameters, &options).map_err(to_message)?;
+                let decoder = match schemas::policy_decoder(policy)
+                    .unwrap_or_else(|| Decoder::new(&registered.parameters, &options))
+                {
+                    Err(FormatError::Unavailable(reason)) => {
+                        return Ok((Content::MissingFormat(reason), all));
+                    }
+                    decoder => decoder.map_err(to_message)?,
+                };
                 let dead_letters = number_of(&declared_id(&dead_letters_of(&def.name)));
                 let endpoint = policy.and_then(|policy| policy.trigger.kafka.as_ref());
                 let topic_endpoint =

@@ -1,15 +1,18 @@
 //! Decodes a message's key and value into the encoded parameter set of a procedure call.
 
 use crate::{
-    avro::AvroReader,
     csv::CsvReader,
     error::{DecodeError, FormatError},
+    framed::{FramedReader, WriterSchema},
     json::JsonReader,
     options::{Format, Options},
     parameter::ParameterTarget,
+    schema::{SchemaSource, SchemaType},
+    selection::Selection,
 };
+use std::sync::Arc;
 use tollgate_procedures::parameter::Parameter;
-use tollgate_schema::codec::ParamWriter;
+use tollgate_schema::{codec::ParamWriter, types::Type};
 
 /// The limit imposed by the `i16` count of a parameter set.
 const PARAMETERS_MAX: usize = i16::MAX as usize;
@@ -27,6 +30,21 @@ impl Field {
     pub(crate) fn error(&self, reason: String) -> DecodeError {
         DecodeError::Parameter { name: self.name.clone(), position: self.position, reason }
     }
+
+    #[cold]
+    pub(crate) fn duplicate(&self) -> DecodeError {
+        DecodeError::Duplicate { name: self.name.clone(), position: self.position }
+    }
+}
+
+/// A record field that a policy reads.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The field names, outermost first.
+    pub path: Vec<String>,
+    pub column_type: Type,
+    /// The unit in which the policy expects a timestamp, in microseconds.
+    pub unit_us: i64,
 }
 
 /// A decoder from one topic's messages to one procedure's parameters.
@@ -35,6 +53,8 @@ pub struct Decoder {
     /// The first parameter, if it is read from the message key.
     key_field: Option<Field>,
     value_fields: Vec<Field>,
+    /// The fields that [`Decoder::members`] returns.
+    members: Vec<Member>,
     reader: Reader,
 }
 
@@ -42,11 +62,18 @@ pub struct Decoder {
 enum Reader {
     Csv(CsvReader),
     Json(JsonReader),
-    Avro(AvroReader),
+    Framed(FramedReader),
+}
+
+impl Reader {
+    fn framed(schema_type: SchemaType, selection: Selection) -> Result<Reader, FormatError> {
+        schema_type.check_available().map_err(FormatError::Unavailable)?;
+        Ok(Reader::Framed(FramedReader::new(schema_type, selection)))
+    }
 }
 
 impl Decoder {
-    /// Creates a decoder. Fails if there are more than 32,767 parameters.
+    /// Creates a decoder. Fails if there are more than 32,767 parameters, or this build lacks the format.
     pub fn new(parameters: &[Parameter], options: &Options) -> Result<Decoder, FormatError> {
         if parameters.len() > PARAMETERS_MAX {
             let (table, count) = ("parameters".to_owned(), parameters.len());
@@ -64,20 +91,50 @@ impl Decoder {
         let mut value_fields: Vec<Field> = parameters.iter().enumerate().map(field).collect();
         let in_key = options.include_key && !value_fields.is_empty();
         let key_field = in_key.then(|| value_fields.remove(0));
+        let selection = || Selection::by_name(value_fields.iter().map(|field| field.name.as_str()));
         let reader = match options.input_format {
             Format::Csv => Reader::Csv(CsvReader::new(&options.csv)),
-            Format::Json => Reader::Json(JsonReader),
-            Format::Avro => Reader::Avro(AvroReader::default()),
+            Format::Json => Reader::Json(JsonReader(Arc::new(selection()))),
+            Format::Avro => Reader::framed(SchemaType::Avro, selection())?,
+            Format::Protobuf => Reader::framed(SchemaType::Protobuf, selection())?,
         };
-        Ok(Decoder { key_field, value_fields, reader })
+        Ok(Decoder { key_field, value_fields, members: Vec::new(), reader })
     }
 
-    /// Adds an Avro writer schema, typically after [`DecodeError::UnknownSchema`]. If the schema is unusable,
-    /// decoding fails for each message that uses it. Does nothing for other formats.
-    pub fn add_schema(&mut self, id: u32, text: &str) {
-        if let Reader::Avro(reader) = &mut self.reader {
-            reader.add_schema(id, text, &self.value_fields);
+    /// Creates a decoder for a policy's Avro or Protobuf records. Read them with [`Decoder::members`].
+    pub fn for_members(members: Vec<Member>, schema_type: SchemaType) -> Result<Decoder, FormatError> {
+        let reader =
+            Reader::framed(schema_type, Selection::by_path(members.iter().map(|member| &member.path[..])))?;
+        Ok(Decoder { key_field: None, value_fields: Vec::new(), members, reader })
+    }
+
+    /// Parses a writer schema for [`Decoder::add_schema`]. If the schema is unusable, decoding fails for each
+    /// message that uses it.
+    pub fn prepare_schema(&self, source: &SchemaSource) -> WriterSchema {
+        match &self.reader {
+            Reader::Framed(reader) => reader.prepare(source),
+            Reader::Csv(_) | Reader::Json(_) => WriterSchema::invalid("the format has no schemas".to_owned()),
         }
+    }
+
+    /// Adds a schema that this decoder has prepared, typically after [`DecodeError::UnknownSchema`].
+    pub fn add_schema(&mut self, id: u32, schema: WriterSchema) {
+        if let Reader::Framed(reader) = &mut self.reader {
+            reader.schemas.insert(id, schema);
+        }
+    }
+
+    /// Returns the JSON value of each member given to [`Decoder::for_members`], or `None` for a missing one.
+    /// A policy can thus apply the same conversions as for a JSON event.
+    pub fn members(&self, value: &[u8]) -> Result<Vec<Option<String>>, DecodeError> {
+        let Reader::Framed(reader) = &self.reader else { return Ok(Vec::new()) };
+        let items = reader.read(value)?;
+        let json = |(member, slot): (&Member, &usize)| {
+            let error = |reason| DecodeError::Member { member: member.path.join("."), reason };
+            let item = items.get(*slot).map_err(|_| error("is specified more than once".to_owned()))?;
+            item.map(|item| item.to_json(member.column_type, member.unit_us)).transpose().map_err(error)
+        };
+        self.members.iter().zip(&reader.selection.slots).map(json).collect()
     }
 
     /// Appends the complete parameter set to `out`. The key is always plain text, and is ignored unless
@@ -125,7 +182,20 @@ impl Decoder {
         match &self.reader {
             Reader::Csv(reader) => reader.record(value, &self.value_fields, writer),
             Reader::Json(reader) => reader.value(value, &self.value_fields, self.key_field.as_ref(), writer),
-            Reader::Avro(reader) => reader.record(value, &self.value_fields, writer),
+            Reader::Framed(reader) => {
+                let items = reader.read(value)?;
+                for (slot, field) in self.value_fields.iter().enumerate() {
+                    let result = match items.get(slot).map_err(|_| field.duplicate())? {
+                        Some(item) => item.put(field.target, writer),
+                        None => field
+                            .target
+                            .omitted(writer)
+                            .map_err(|_| "the record has no such field".to_owned()),
+                    };
+                    result.map_err(|reason| field.error(reason))?;
+                }
+                Ok(())
+            }
         }
     }
 }

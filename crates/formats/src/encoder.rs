@@ -143,6 +143,7 @@ impl Writer {
             Format::Csv => Writer::Csv(CsvWriter::new(&options.csv)),
             Format::Json => Writer::Json(JsonWriter::new(columns)),
             Format::Avro => Writer::Avro(AvroWriter::new(name, columns, &options.avro)?),
+            Format::Protobuf => return Err(FormatError::ProtobufOutput),
         })
     }
 

@@ -17,6 +17,11 @@ pub enum FormatError {
     TooMany { table: String, count: usize, max: usize },
     #[error("schema: {0}")]
     Schema(String),
+    /// A format that was left out of this build.
+    #[error("{0}")]
+    Unavailable(String),
+    #[error("Protobuf is supported only for incoming records; set consumer.format to csv, json or avro")]
+    ProtobufOutput,
 }
 
 /// An error from decoding a message into parameters. Positions are zero-based, as in procedure call errors.
@@ -41,7 +46,7 @@ pub enum DecodeError {
     Member { member: String, reason: String },
     #[error("value: {reason}")]
     Malformed { reason: String },
-    /// An Avro schema ID that the decoder has not seen. Add the schema to the decoder and retry.
+    /// A schema ID that the decoder has not seen. Add the schema to the decoder and retry.
     #[error("value: unknown schema ID {id}")]
     UnknownSchema { id: u32 },
 }

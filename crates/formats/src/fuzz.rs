@@ -1,6 +1,10 @@
 //! Fuzz targets for the decoders of untrusted input, covering every parameter type.
 
-use crate::{DecodeError, Decoder, Format, Options, options::CsvOptions};
+use crate::{
+    DecodeError, Decoder, Format, Options,
+    options::CsvOptions,
+    schema::{Comparisons, Schema, SchemaSource, SchemaType},
+};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT};
 
@@ -80,26 +84,52 @@ pub const AVRO_SCHEMA: &str = r#"{"type":"record","name":"r","fields":[
         {"name":"words","type":["string","bytes"]}, {"name":"octets","type":{"type":"fixed","name":"f","size":3}},
         {"name":"moment","type":{"type":"long","logicalType":"timestamp-nanos"}},
         {"name":"maybe_words","type":{"type":"enum","name":"e","symbols":["A","B"]}},
-        {"name":"whole","type":"int"}]}"#;
+        {"name":"whole","type":"int"},
+        {"name":"maybe","type":{"type":"map","values":["long","r",{"type":"array","items":"null"}]}}]}"#;
+
+/// A schema that covers the supported kinds of Protobuf field.
+pub const PROTOBUF_SCHEMA: &str = r#"syntax = "proto3";
+    import "google/protobuf/struct.proto"; import "google/protobuf/timestamp.proto";
+    import "confluent/type/decimal.proto";
+    message R {
+        enum E { A = 0; B = 1; }
+        bool tiny = 1; E small = 2; sint32 whole = 3; uint64 big = 4; float ratio = 5;
+        confluent.type.Decimal exact = 6; string words = 7; bytes octets = 8; google.protobuf.Timestamp moment = 9;
+        oneof either { google.protobuf.Struct maybe = 10; R next = 11; }
+        repeated R others = 12 [deprecated = true];
+    }"#;
+
+/// A message that [`protobuf`] accepts.
+pub const PROTOBUF_EXAMPLE: &[u8] = b"\0\0\0\0\0\0\x08\x01\x32\x03\x0a\x01\x07\x3a\x02ab\x4a\x02\x08\x01\
+    \x52\x0b\x0a\x09\x0a\x03big\x12\x02\x20\x01\x62\0";
 
 /// Decodes `message` as Avro, using [`AVRO_SCHEMA`].
 pub fn avro(message: &[u8]) -> Result<(), DecodeError> {
-    let options = Options { input_format: Format::Avro, ..Options::default() };
-    let mut decoder = Decoder::new(&parameters(), &options).expect("the parameter count is within the limit");
-    decoder.add_schema(0, AVRO_SCHEMA);
+    decode_framed(Format::Avro, &SchemaSource::new(SchemaType::Avro, AVRO_SCHEMA), message)
+}
+
+/// Decodes `message` as Protobuf, using [`PROTOBUF_SCHEMA`].
+pub fn protobuf(message: &[u8]) -> Result<(), DecodeError> {
+    decode_framed(Format::Protobuf, &SchemaSource::new(SchemaType::Protobuf, PROTOBUF_SCHEMA), message)
+}
+
+fn decode_framed(input_format: Format, source: &SchemaSource, message: &[u8]) -> Result<(), DecodeError> {
+    let options = Options { input_format, ..Options::default() };
+    let mut decoder = Decoder::new(&parameters(), &options).expect("the build supports the format");
+    decoder.add_schema(0, decoder.prepare_schema(source));
     let mut out = Vec::new();
     let result = decoder.decode(None, Some(message), &mut out);
     assert_eq!(result.is_err(), out.is_empty(), "the output must be empty if and only if decoding fails");
     result
 }
 
-/// Parses an Avro schema, compares it with itself and builds a decoding plan from it.
-pub fn avro_schema(text: &[u8]) -> Result<(), String> {
-    let schema = crate::avro::Schema::parse(&String::from_utf8_lossy(text));
-    let schema = schema.map_err(|error| error.to_string())?;
-    let _ = crate::avro::incompatibilities(&schema, &schema);
-    crate::avro::AvroReader::default().add_schema(0, &String::from_utf8_lossy(text), &[]);
-    Ok(())
+/// Parses, validates and normalizes a schema, and compares it with itself.
+pub fn schema(schema_type: SchemaType, text: &[u8]) -> Result<(), String> {
+    let source = SchemaSource::new(schema_type, &String::from_utf8_lossy(text));
+    let schema = Schema::parse(&source)?;
+    schema.validate()?;
+    Comparisons::default().incompatibilities(&schema, &schema);
+    source.normalized().map(drop)
 }
 
 /// Returns a message that [`avro`] accepts.
@@ -107,7 +137,9 @@ pub fn avro_example() -> Vec<u8> {
     let mut message = vec![0; 5];
     message.extend([2, 0, 1, 4]);
     message.extend(1.5f32.to_le_bytes());
-    // The remaining fields are a one-byte decimal, "ab", three fixed bytes, a timestamp, "A" and 1.
+    // The next fields are a one-byte decimal, "ab", three fixed bytes, a timestamp, "A" and 1.
     message.extend([2, 7, 0, 4, b'a', b'b', 1, 2, 3, 6, 0, 2]);
+    // The map has one entry.
+    message.extend(b"\x02\x06big\0\x02\0");
     message
 }

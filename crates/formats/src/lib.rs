@@ -1,7 +1,7 @@
 //! Encodes rows as records and decodes records into procedure parameters.
 //!
-//! A topic's options select CSV, JSON or [`avro`] for its encoder and decoder. [`columnar`] handles Parquet
-//! and Arrow, and [`result_text`] renders query results as CSV or JSON.
+//! A topic's options select CSV, JSON, Avro or Protobuf for its encoder and decoder. [`schema`] serves the
+//! schema registry, [`columnar`] handles Parquet and Arrow, and [`result_text`] renders query results.
 //!
 //! The formats share these conventions:
 //! - NULL is an empty unquoted field in CSV (or the text of `config.csv.null`) and `null` in JSON.
@@ -11,27 +11,33 @@
 //! - DECIMAL is written with all twelve fractional digits.
 //! - Hidden columns are never written.
 
-pub mod avro;
+mod avro;
 mod cells;
 pub mod columnar;
 mod csv;
 mod decoder;
 mod encoder;
 mod error;
+mod framed;
+mod item;
 mod json;
 mod options;
 mod parameter;
+#[cfg_attr(not(feature = "protobuf"), path = "protobuf/disabled.rs")]
+mod protobuf;
 pub mod result_text;
+pub mod schema;
+mod selection;
 mod text;
 pub mod topic_identity;
-pub mod url;
 
 #[doc(hidden)]
 pub mod fuzz;
 #[cfg(test)]
 mod tests;
 
-pub use decoder::Decoder;
+pub use decoder::{Decoder, Member};
 pub use encoder::Encoder;
 pub use error::{DecodeError, FormatError};
+pub use framed::{WriterSchema, split_header};
 pub use options::{Format, Options};

@@ -10,6 +10,8 @@ pub enum Format {
     Csv,
     Json,
     Avro,
+    /// Supported only for incoming values.
+    Protobuf,
 }
 
 /// The message format options of a topic.
@@ -218,7 +220,8 @@ impl Property<'_> {
             "csv" => Ok(Format::Csv),
             "json" => Ok(Format::Json),
             "avro" => Ok(Format::Avro),
-            _ => Err(self.invalid("csv, json or avro")),
+            "protobuf" => Ok(Format::Protobuf),
+            _ => Err(self.invalid("csv, json, avro or protobuf")),
         }
     }
 
@@ -385,7 +388,7 @@ mod tests {
             assert_eq!(parse(&[(name, value)]), Err(format!("property {name}: {expected}")));
         };
         check("topic.frmat", "csv", "unknown property");
-        check("topic.format", "xml", "expected csv, json or avro, found \"xml\"");
+        check("topic.format", "xml", "expected csv, json, avro or protobuf, found \"xml\"");
         check("producer.parameters.includeKey", "1", "expected true or false, found \"1\"");
         check(
             "config.csv.separator",

@@ -19,6 +19,10 @@ pub(crate) struct ParameterTarget {
     pub(crate) omittable: bool,
 }
 
+pub(crate) const NESTED_OBJECT: &str =
+    "the field has nested fields; select one with a parameter named <field>_<nested field>";
+pub(crate) const NESTED_ARRAY: &str = "the field is an array, but a parameter takes a single value";
+
 /// The maximum number of input bytes quoted in an error message.
 const EXCERPT_BYTES_MAX: usize = 40;
 
@@ -39,7 +43,7 @@ impl ParameterTarget {
         Ok(())
     }
 
-    /// Returns whether a JSON object or Avro record may omit this parameter.
+    /// Returns whether a record with named fields may omit this parameter.
     pub(crate) fn is_optional(self) -> bool {
         self.nullable || self.omittable
     }
@@ -63,6 +67,16 @@ impl ParameterTarget {
             return self.integer(number, writer);
         }
         self.text_slow_path(bytes, writer)
+    }
+
+    /// Like [`ParameterTarget::text`], but also accepts an ISO 8601 timestamp with a UTC offset.
+    pub(crate) fn string(self, text: &str, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+        if self.parameter_type == Type::Timestamp
+            && let Some(micros) = timestamp::parse_iso8601(text.trim())
+        {
+            return self.timestamp(micros, writer);
+        }
+        self.text(text.as_bytes(), writer)
     }
 
     fn text_slow_path(self, bytes: &[u8], writer: &mut ParamWriter<'_>) -> Result<(), String> {

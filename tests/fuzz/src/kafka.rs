@@ -4,7 +4,7 @@ use crate::{ACCEPTED, Decoder, checksums, outcome_of};
 use bytes::Bytes;
 use std::sync::OnceLock;
 use tollgate_config::Mechanism;
-use tollgate_formats::fuzz;
+use tollgate_formats::{fuzz, schema::SchemaType};
 use tollgate_node::security::sasl::{Exchange, NONCE_BYTES, Step, testing::OneUser};
 use tollgate_protocol::kafka::{
     groups::{Config, Effect, Groups, Identity, JoinGroup, SyncGroup},
@@ -306,13 +306,13 @@ pub(super) const AVRO_RECORD: Decoder = Decoder {
     target: |message| outcome_of(fuzz::avro(message)),
     seeds: || vec![fuzz::avro_example()],
     dictionary: &[&[0; 5], &[0xff; 9], &[0x80; 9], &[0xff, 0xff, 0xff, 0xff, 0x0f], &[1], &[2]],
-    memory_base_bytes: 64 << 10,
+    memory_base_bytes: 256 << 10,
     memory_per_input_byte: 64,
 };
 
 pub(super) const AVRO_SCHEMA: Decoder = Decoder {
     name: "kafka_avro_schema",
-    target: |text| outcome_of(fuzz::avro_schema(text)),
+    target: |text| outcome_of(fuzz::schema(SchemaType::Avro, text)),
     seeds: || vec![fuzz::AVRO_SCHEMA.as_bytes().to_vec(), b"\"string\"".to_vec()],
     dictionary: &[
         b"\"type\":",
@@ -324,5 +324,35 @@ pub(super) const AVRO_SCHEMA: Decoder = Decoder {
         b"[[",
     ],
     memory_base_bytes: 256 << 10,
+    memory_per_input_byte: 256,
+};
+
+/// Input: a schema ID, message indexes and a Protobuf message. The base memory covers compiling the schema.
+pub(super) const PROTOBUF_RECORD: Decoder = Decoder {
+    name: "kafka_protobuf_record",
+    target: |message| outcome_of(fuzz::protobuf(message)),
+    seeds: || vec![fuzz::PROTOBUF_EXAMPLE.to_vec()],
+    dictionary: &[&[0xff; 9], &[0x62, 0], &[0x52, 0], &[0x5a, 2], &[0x53], &[0x54]],
+    memory_base_bytes: 2 << 20,
+    memory_per_input_byte: 8,
+};
+
+pub(super) const PROTOBUF_SCHEMA: Decoder = Decoder {
+    name: "kafka_protobuf_schema",
+    target: |text| outcome_of(fuzz::schema(SchemaType::Protobuf, text)),
+    seeds: || vec![fuzz::PROTOBUF_SCHEMA.as_bytes().to_vec(), b"Ig4KAU0SCQoBYRgBIAEoBQ==".to_vec()],
+    dictionary: &[b"message M {", b"}", b"map<int32, R>", b"reserved 1;", b"option (a) = {", b"a.", b"/*"],
+    memory_base_bytes: 2 << 20,
+    memory_per_input_byte: 512,
+};
+
+pub(super) const JSON_SCHEMA: Decoder = Decoder {
+    name: "kafka_json_schema",
+    target: |text| outcome_of(fuzz::schema(SchemaType::Json, text)),
+    seeds: || {
+        vec![br##"{"type":"object","properties":{"a":{"oneOf":[{"$ref":"#"},{"enum":[1]}]}}}"##.to_vec()]
+    },
+    dictionary: &[b"{\"$ref\":\"#\"},", b"\"allOf\":[", b"\"items\":", b"\"required\":[\"a\"],", b"true"],
+    memory_base_bytes: 1 << 20,
     memory_per_input_byte: 256,
 };

@@ -41,7 +41,7 @@ impl Decoder {
 pub const ACCEPTED: &str = "accepted";
 
 /// All fuzz targets.
-pub const DECODERS: [Decoder; 40] = [
+pub const DECODERS: [Decoder; 42] = [
     volt::FRAMES,
     volt::LOGIN,
     volt::CALL,
@@ -56,6 +56,9 @@ pub const DECODERS: [Decoder; 40] = [
     kafka::JSON_RECORD,
     kafka::AVRO_RECORD,
     kafka::AVRO_SCHEMA,
+    kafka::PROTOBUF_RECORD,
+    kafka::PROTOBUF_SCHEMA,
+    kafka::JSON_SCHEMA,
     postgres::MESSAGE,
     postgres::VALUE,
     text::VALUE,
@@ -72,7 +75,6 @@ pub const DECODERS: [Decoder; 40] = [
     cluster::RAFT_MESSAGE,
     text::HTTP_BODY,
     sign_on::OIDC_TOKEN,
-    services::S3_ANSWER,
     services::TRACEPARENT,
     text::CSV,
     text::TFL,

@@ -5,8 +5,8 @@ use crate::{Decoder, outcome_of, text};
 use tollgate_node::security::token::{self, ExpectedClaims, KeySet};
 
 /// This key set and `TOKEN` were generated with the Node.js `crypto` module.
-const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"wN9q3bSPqsy4TdPDIGkNcrhZnjYMcEjWUGxjz94kfbk","y":"JxyloHFT_VSSV-IL6sDj1vwaYg3BPWDLHulxCOTS_uw","crv":"P-256"}]}"#;
-const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjpbImEiXSwiZXhwIjo5fQ.OQM83WldVFNhqIoAUg35-uWkuUF0cqK8ZaGTMkCrEz_4XLxdIKNOdrn7ZujXF6OIcdjMpNSxE2VWKhRqL25o-w";
+const KEYS: &str = r#"{"keys":[{"kty":"EC","x":"QpLtoE2uKwDYIUuLD_4Vumed9AL6GrXxN_oCGn1rAMQ","y":"RUMu_NUngTmfP4NGXlMpmTkRevl8zPV7vBXIlR0g2dY","crv":"P-256"}]}"#;
+const TOKEN: &str = "eyJhbGciOiJFUzI1NiJ9.eyJpc3MiOiJpIiwiYXVkIjpbImEiXSwiZXhwIjoxMDAwMDAwMDAwMDB9.l76JxRTd3EwoEibSn4pw9rPV76mLwNkP3SjqJmkT562UuIkJ-Yw8RratHc0_epFKFO5VBWsuzv0Xhm2upjNEnA";
 
 pub(super) const OIDC_TOKEN: Decoder = Decoder {
     name: "oidc_token",
@@ -14,7 +14,7 @@ pub(super) const OIDC_TOKEN: Decoder = Decoder {
         let text = text(bytes);
         let (keys, token) = text.split_once('\n').unwrap_or((KEYS, &text));
         let keys: KeySet = serde_json::from_str(keys).unwrap_or_default();
-        let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audience: "a", now_s: 0.0 });
+        let claims = token::verify(token, &keys, ExpectedClaims { issuer: "i", audience: "a" });
         assert!(claims.is_err() || token == TOKEN, "a modified token passed verification");
         outcome_of(claims)
     },

@@ -1,22 +1,19 @@
-//! Avro schemas and records, following version 1.12 of the Apache Avro specification.
-//!
-//! Messages use the Confluent wire format: a zero byte, a 4-byte schema ID and one record. Only flat records
-//! can be encoded and decoded, but any schema can be parsed, normalized and checked for compatibility.
+//! Avro schemas and records. The `apache-avro` library parses, decodes and encodes them. These modules add
+//! the limits that untrusted input needs, and the parts of a schema registry that the library lacks.
 
-mod bytes;
 mod compatibility;
 mod default;
 mod normalize;
 mod read;
-pub mod schema;
+mod schema;
 mod write;
 
 #[cfg(test)]
 mod tests;
 
 pub(crate) use compatibility::incompatibilities;
-pub use compatibility::{Comparisons, Incompatibility};
-pub use normalize::normalize_schema;
-pub(crate) use read::AvroReader;
-pub use schema::Schema;
+pub(crate) use default::check_defaults;
+pub(crate) use normalize::normalize_schema;
+pub(crate) use read::Reader;
+pub(crate) use schema::Schema;
 pub(crate) use write::AvroWriter;

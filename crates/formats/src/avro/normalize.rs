@@ -1,18 +1,18 @@
 //! Avro schema normalization. A schema has several equivalent forms: an inherited namespace may be repeated,
 //! and a namespace may be a name prefix or a separate attribute. This module maps all forms to the same JSON,
-//! like a round trip through the Apache Avro library. It preserves what that library preserves:
-//! documentation, aliases, defaults and custom properties.
+//! like a round trip through Avro's Java library. It preserves documentation, aliases, defaults and custom
+//! properties. The Rust library drops some of these, so using it would change the IDs of registered schemas.
 
-use super::schema::{Primitive, qualify};
+use super::schema::{PRIMITIVES, qualify};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeSet;
 
-/// Attributes that Avro defines for some types. The Apache library drops them from all other types.
+/// Attributes that Avro defines for some types. The Java library drops them from all other types.
 const RESERVED: [&str; 10] =
     ["aliases", "doc", "fields", "items", "name", "namespace", "size", "symbols", "type", "values"];
 
 /// Returns the normalized form of a schema, which must already have been validated.
-pub fn normalize_schema(schema: Json) -> Json {
+pub(crate) fn normalize_schema(schema: Json) -> Json {
     Normalizer::default().schema(schema, "")
 }
 
@@ -36,7 +36,7 @@ impl Normalizer {
     }
 
     fn reference(&self, name: String, namespace: &str) -> String {
-        if Primitive::from_name(&name).is_some() {
+        if PRIMITIVES.contains(&name.as_str()) {
             return name;
         }
         let qualified = qualify(&name, namespace);
@@ -136,7 +136,7 @@ mod tests {
     use serde_json::json;
 
     fn normalized(schema: &Json) -> Json {
-        super::super::Schema::from_json(schema).expect("valid schema");
+        crate::avro::tests::parse(&schema.to_string()).expect("valid schema");
         normalize_schema(schema.clone())
     }
 

@@ -1,267 +1,346 @@
-//! Decodes Avro records into procedure parameters.
+//! Decodes the selected fields of Avro records.
 //!
-//! Each record is decoded with its writer schema, and fields are matched to parameters by name, ignoring
-//! case. Unknown fields are skipped. A parameter with no matching field must be nullable or omittable.
+//! The library's deserializer drives a visitor that follows the writer schema alongside it. The visitor
+//! applies logical types, discards unused values, and keeps time and memory proportional to the input.
 
-use super::{
-    bytes::{Cursor, decimal_of},
-    schema::{Kind, Logical, Node, Primitive, RecordField, Schema},
-    write::{MAGIC, MICROS_PER_MILLI},
-};
+use super::schema::{Schema, fixed_size, underlying};
 use crate::{
-    decoder::Field,
-    error::DecodeError,
-    parameter::{ParameterTarget, utf8},
+    framed::field_error,
+    item::Item,
+    selection::{Position, Selected, Selection},
 };
-use std::{collections::BTreeMap, sync::Arc};
-use tollgate_schema::{
-    codec::ParamWriter,
-    timestamp::MICROS_PER_DAY,
-    types::Type,
-    value::{Decimal, Value},
+use apache_avro::{Schema as Node, Uuid, error::Details, reader::datum::GenericDatumReader, util};
+use serde::de::{
+    Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess,
+    Visitor,
 };
+use std::{
+    cell::{Cell, RefCell},
+    fmt, io,
+    rc::Rc,
+    sync::{Arc, LazyLock},
+};
+use tollgate_schema::timestamp::MICROS_PER_DAY;
 
-/// A record decoder for the writer schemas that have been added to it.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct AvroReader {
-    /// Decoding plans by schema ID. An unusable schema's error is returned for each message that uses it.
-    plans: BTreeMap<u32, Result<Plan, DecodeError>>,
+/// The maximum nesting depth of a value. Every record, union, array and map is a level.
+const DEPTH_MAX: usize = 128;
+/// The library's limit for one allocation. No record is larger than a decompressed Kafka batch.
+const ALLOCATION_BYTES_MAX: usize = 16 << 20;
+/// The number of values that any record may have, and the additional number for each of its bytes. Nulls and
+/// empty records occupy no bytes, so a short record could otherwise hold billions.
+const VALUES_BASE: usize = 256;
+const VALUES_PER_BYTE: usize = 8;
+/// The length of a name whose lookup or copy counts as one value.
+const NAME_BYTES_PER_VALUE: usize = 64;
+
+thread_local! {
+    /// The argument for [`Record::deserialize`], because the library accepts no `DeserializeSeed`.
+    static CURRENT: Cell<Option<Rc<Decoding>>> = const { Cell::new(None) };
 }
 
-/// The decoding plan for one writer schema.
-#[derive(Clone, Debug)]
-struct Plan {
-    steps: Arc<[Step]>,
+/// A record decoder for one writer schema.
+pub(crate) struct Reader {
+    schema: Box<Schema>,
+    selection: Arc<Selection>,
+    /// The positions of the top-level fields. Empty if the top-level type is a union.
+    top_level: Vec<Option<Position>>,
 }
 
-/// A field of the writer schema.
-#[derive(Clone, Debug)]
-struct Step {
-    name: String,
-    shape: Shape,
-    /// The index of the matching parameter, or `None` to skip the field.
-    target: Option<usize>,
-}
-
-#[derive(Clone, Debug)]
-enum Shape {
-    One(Leaf),
-    Union(Vec<Leaf>),
-}
-
-#[derive(Clone, Debug)]
-enum Leaf {
-    Primitive(Primitive, Logical),
-    Fixed(usize, Logical),
-    Enum(Arc<[String]>),
-}
-
-/// A field's value.
-#[derive(Clone, Copy, Debug)]
-enum Item<'a> {
-    Null,
-    Number(i64),
-    Timestamp { written: i64, micros: Option<i64> },
-    Float(f64),
-    Decimal(Option<Decimal>),
-    Boolean(bool),
-    Text(&'a [u8]),
-    Binary(&'a [u8]),
-}
-
-impl AvroReader {
-    pub(crate) fn add_schema(&mut self, id: u32, text: &str, fields: &[Field]) {
-        self.plans.insert(id, Plan::new(text, fields));
+impl Reader {
+    pub(crate) fn new(schema: Box<Schema>, selection: Arc<Selection>) -> Reader {
+        // These settings are process-wide, and fixed by their first use.
+        util::max_allocation_bytes(ALLOCATION_BYTES_MAX);
+        util::max_decode_recursion_depth(DEPTH_MAX);
+        let fields = if let Node::Record(record) = schema.root() { &record.fields[..] } else { &[] };
+        let top_level = fields.iter().map(|field| selection.find(Position::ROOT, &field.name)).collect();
+        Reader { schema, selection, top_level }
     }
 
-    /// Appends one parameter for each of `fields`, which must be the list passed to `add_schema`.
-    pub(crate) fn record(
-        &self,
-        value: &[u8],
-        fields: &[Field],
-        writer: &mut ParamWriter<'_>,
-    ) -> Result<(), DecodeError> {
-        let [MAGIC, a, b, c, d, body @ ..] = value else {
-            let reason = "missing Confluent header: expected a zero byte and a schema ID".to_owned();
-            return Err(DecodeError::Malformed { reason });
+    pub(crate) fn read(self: &Arc<Self>, data: &[u8]) -> Result<Selected<Item>, String> {
+        let decoding = Rc::new(Decoding {
+            reader: self.clone(),
+            data: data.to_vec(),
+            offset: Cell::new(0),
+            values_left: Cell::new(VALUES_BASE + VALUES_PER_BYTE * data.len()),
+            error_path: RefCell::default(),
+        });
+        CURRENT.set(Some(decoding.clone()));
+        match (self.schema.datum_reader().read_deser(&mut &*decoding), decoding.unread().len()) {
+            (Ok(Record(selected)), 0) => Ok(selected),
+            (Ok(_), left) => Err(format!("{left} unexpected bytes after the record")),
+            (Err(error), _) => Err(field_error(&decoding.error_path.borrow(), &describe(error))),
+        }
+    }
+}
+
+fn describe(error: apache_avro::Error) -> String {
+    match error.into_details() {
+        Details::DeserializeValue(reason) | Details::DeserializeSchemaAware { value: reason, .. } => reason,
+        Details::ReadBytes(_) | Details::ReadVariableIntegerBytes(_) => "unexpected end of input".to_owned(),
+        Details::DecodeRecursionLimit { maximum } => {
+            format!("values are nested more than {maximum} levels deep")
+        }
+        other => other.to_string(),
+    }
+}
+
+/// The state of decoding one record, which the library's input and the visitor share.
+struct Decoding {
+    reader: Arc<Reader>,
+    data: Vec<u8>,
+    offset: Cell<usize>,
+    values_left: Cell<usize>,
+    /// The names of the field that failed, starting with the innermost.
+    error_path: RefCell<Vec<String>>,
+}
+
+impl Decoding {
+    #[inline]
+    fn unread(&self) -> &[u8] {
+        &self.data[self.offset.get()..]
+    }
+
+    fn charge<E: Error>(&self, values: usize) -> Result<(), E> {
+        let left = self.values_left.get().checked_sub(values).ok_or_else(|| {
+            E::custom(format!(
+                "the record has too many empty values; the limit is {VALUES_PER_BYTE} per byte"
+            ))
+        })?;
+        self.values_left.set(left);
+        Ok(())
+    }
+
+    /// Checks the length of the next value, because the library allocates before it reads.
+    fn check_length<E: Error>(&self, node: &Node) -> Result<(), E> {
+        let checked = match underlying(node) {
+            Node::String | Node::Bytes => take_bytes(&mut self.unread()),
+            node => take(&mut self.unread(), fixed_size(node).unwrap_or(0)),
         };
-        let id = u32::from_be_bytes([*a, *b, *c, *d]);
-        let plan = self.plans.get(&id).ok_or(DecodeError::UnknownSchema { id })?;
-        let plan = plan.as_ref().map_err(Clone::clone)?;
-        let items = plan.read(body, fields)?;
-        for (field, item) in fields.iter().zip(items) {
-            let result = match item {
-                Some(item) => item.put(field.target, writer),
-                None => {
-                    field.target.omitted(writer).map_err(|_| "the writer schema has no such field".to_owned())
-                }
-            };
-            result.map_err(|reason| field.error(reason))?;
+        checked.map(drop).map_err(E::custom)
+    }
+}
+
+impl io::Read for &Decoding {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = buffer.len().min(self.unread().len());
+        self.read_exact(&mut buffer[..count]).map(|()| count)
+    }
+
+    #[inline]
+    fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        self.unread().read_exact(buffer)?;
+        self.offset.set(self.offset.get() + buffer.len());
+        Ok(())
+    }
+}
+
+fn take_long(input: &mut &[u8]) -> Result<i64, String> {
+    static READER: LazyLock<GenericDatumReader<'static>> =
+        LazyLock::new(|| GenericDatumReader::builder(&Node::Long).build().expect("`long` has no references"));
+    READER.read_deser(input).map_err(describe)
+}
+
+fn take_bytes<'a>(input: &mut &'a [u8]) -> Result<&'a [u8], String> {
+    let length = take_long(input)?;
+    take(input, usize::try_from(length).map_err(|_| format!("invalid length {length}"))?)
+}
+
+fn take<'a>(input: &mut &'a [u8], count: usize) -> Result<&'a [u8], String> {
+    let found = input.len();
+    input
+        .split_off(..count)
+        .ok_or_else(|| format!("unexpected end of input: need {count} bytes, found {found}"))
+}
+
+/// The selected values of the record in [`CURRENT`].
+struct Record(Selected<Item>);
+
+impl<'de> Deserialize<'de> for Record {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Record, D::Error> {
+        let decoding = CURRENT.take().expect("`Reader::read` has set the current record");
+        let mut selected = Selected::new(&decoding.reader.selection);
+        let (node, position) = (decoding.reader.schema.root(), Some(Position::ROOT));
+        Datum { decoding: &decoding, selected: &mut selected, node, position }.deserialize(deserializer)?;
+        Ok(Record(selected))
+    }
+}
+
+/// The visitor for one value.
+struct Datum<'a> {
+    decoding: &'a Decoding,
+    selected: &'a mut Selected<Item>,
+    node: &'a Node,
+    /// `None` if the value is unused.
+    position: Option<Position>,
+}
+
+impl Datum<'_> {
+    fn child<'c>(&'c mut self, node: &'c Node, position: Option<Position>) -> Datum<'c> {
+        Datum { decoding: self.decoding, selected: self.selected, node, position }
+    }
+
+    fn find(&self, name: &str) -> Option<Position> {
+        self.decoding.reader.selection.find(self.position?, name)
+    }
+
+    /// Converts and stores the value if it is selected.
+    fn store<E: Error>(self, item: impl FnOnce(&Node) -> Result<Item, String>) -> Result<(), E> {
+        match self.position {
+            Some(Position { slot: Some(slot), depth, .. }) => {
+                self.selected.set(slot, depth, item(self.node).map_err(E::custom)?);
+            }
+            Some(Position { depth: 0, .. }) if !matches!(self.node, Node::Record(_)) => {
+                return Err(E::custom("the top-level type must be a record"));
+            }
+            _ => {}
         }
         Ok(())
     }
 }
 
-impl Plan {
-    fn new(text: &str, fields: &[Field]) -> Result<Plan, DecodeError> {
-        let malformed =
-            |reason: String| DecodeError::Malformed { reason: format!("invalid writer schema: {reason}") };
-        let schema = Schema::parse(text).map_err(|error| malformed(error.to_string()))?;
-        let written = match &schema.root {
-            Node::Named(name) => match &schema.definition(name).kind {
-                Kind::Record(fields) => fields,
-                _ => return Err(malformed("the top-level type must be a record".to_owned())),
-            },
-            _ => return Err(malformed("the top-level type must be a record".to_owned())),
-        };
-        let mut steps: Vec<Step> = Vec::with_capacity(written.len());
-        for field in written {
-            let target = fields.iter().position(|parameter| parameter.name.eq_ignore_ascii_case(&field.name));
-            if let Some(target) = target
-                && steps.iter().any(|step| step.target == Some(target))
-            {
-                let Field { name, position, .. } = fields[target].clone();
-                return Err(DecodeError::Duplicate { name, position });
-            }
-            let shape = shape(&schema, field).map_err(malformed)?;
-            // Leave unmatched zero-byte fields out of the plan. Otherwise a schema with many of them would
-            // make even an empty record expensive to decode.
-            let is_empty =
-                matches!(shape, Shape::One(Leaf::Primitive(Primitive::Null, _) | Leaf::Fixed(0, _)));
-            if target.is_some() || !is_empty {
-                steps.push(Step { name: field.name.clone(), shape, target });
-            }
-        }
-        Ok(Plan { steps: steps.into() })
-    }
+impl<'de> DeserializeSeed<'de> for Datum<'_> {
+    type Value = ();
 
-    fn read<'a>(&'a self, body: &'a [u8], fields: &[Field]) -> Result<Vec<Option<Item<'a>>>, DecodeError> {
-        let mut items = vec![None; fields.len()];
-        let mut cursor = Cursor(body);
-        for step in self.steps.iter() {
-            let item = step.shape.read(&mut cursor).map_err(|reason| match step.target {
-                Some(target) => fields[target].error(reason),
-                None => DecodeError::Malformed { reason: format!("field {}: {reason}", step.name) },
-            })?;
-            if let Some(target) = step.target {
-                items[target] = Some(item);
-            }
+    fn deserialize<D: Deserializer<'de>>(mut self, deserializer: D) -> Result<(), D::Error> {
+        self.decoding.charge(1)?;
+        if let Node::Ref { name } = self.node {
+            self.decoding.charge(name.as_ref().len() / NAME_BYTES_PER_VALUE)?;
+            self.node = self.decoding.reader.schema.resolve(self.node);
         }
-        match cursor.0.len() {
-            0 => Ok(items),
-            left => {
-                Err(DecodeError::Malformed { reason: format!("{left} unexpected bytes after the record") })
-            }
+        self.decoding.check_length(self.node)?;
+        match self.node {
+            // Only as an enum does a union reveal its branch.
+            Node::Union(_) => deserializer.deserialize_enum("", &[], self),
+            _ => deserializer.deserialize_any(self),
         }
     }
 }
 
-fn shape(schema: &Schema, field: &RecordField) -> Result<Shape, String> {
-    let leaf = |node: &Node| {
-        let unsupported = || format!("field {}: {} is not supported", field.name, schema.kind_name(node));
-        match node {
-            Node::Primitive { primitive, logical } => Ok(Leaf::Primitive(*primitive, *logical)),
-            Node::Named(name) => match &schema.definition(name).kind {
-                Kind::Fixed { size, logical } => Ok(Leaf::Fixed(*size, *logical)),
-                Kind::Enum { symbols, .. } => Ok(Leaf::Enum(symbols.clone())),
-                Kind::Record(_) => Err(unsupported()),
-            },
-            Node::Array(_) | Node::Map(_) | Node::Union(_) => Err(unsupported()),
-        }
-    };
-    match &field.node {
-        Node::Union(branches) => branches.iter().map(leaf).collect::<Result<_, _>>().map(Shape::Union),
-        node => leaf(node).map(Shape::One),
-    }
-}
+impl<'de> Visitor<'de> for Datum<'_> {
+    type Value = ();
 
-impl Shape {
-    fn read<'a>(&'a self, cursor: &mut Cursor<'a>) -> Result<Item<'a>, String> {
-        match self {
-            Shape::One(leaf) => leaf.read(cursor),
-            Shape::Union(branches) => {
-                let number = cursor.long()?;
-                let branch = usize::try_from(number).ok().and_then(|number| branches.get(number));
-                branch.ok_or_else(|| format!("union index {number} is out of range"))?.read(cursor)
-            }
-        }
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an Avro value")
     }
-}
 
-impl Leaf {
-    fn read<'a>(&'a self, cursor: &mut Cursor<'a>) -> Result<Item<'a>, String> {
-        Ok(match self {
-            Leaf::Primitive(Primitive::Null, _) => Item::Null,
-            Leaf::Primitive(Primitive::Boolean, _) => match cursor.array::<1>()? {
-                [byte @ 0..=1] => Item::Boolean(byte == 1),
-                [byte] => return Err(format!("invalid boolean value {byte}")),
-            },
-            Leaf::Primitive(Primitive::Int, logical) => number(cursor.int()?, *logical),
-            Leaf::Primitive(Primitive::Long, logical) => number(cursor.long()?, *logical),
-            Leaf::Primitive(Primitive::Float, _) => {
-                Item::Float(f64::from(f32::from_le_bytes(cursor.array()?)))
-            }
-            Leaf::Primitive(Primitive::Double, _) => Item::Float(f64::from_le_bytes(cursor.array()?)),
-            Leaf::Primitive(Primitive::String, _) => Item::Text(cursor.bytes()?),
-            Leaf::Primitive(Primitive::Bytes, logical) => binary(cursor.bytes()?, *logical),
-            Leaf::Fixed(size, logical) => binary(cursor.take(*size)?, *logical),
-            Leaf::Enum(symbols) => {
-                let number = cursor.int()?;
-                let symbol = usize::try_from(number).ok().and_then(|number| symbols.get(number));
-                Item::Text(symbol.ok_or_else(|| format!("enum index {number} is out of range"))?.as_bytes())
-            }
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        self.store(|_| Ok(Item::Null))
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        self.store(|_| Ok(Item::Boolean(value)))
+    }
+
+    fn visit_i64<E: Error>(self, written: i64) -> Result<(), E> {
+        self.store(|node| {
+            let micros = match node {
+                Node::Date => written.checked_mul(MICROS_PER_DAY),
+                Node::TimestampMillis | Node::LocalTimestampMillis => written.checked_mul(1000),
+                Node::TimestampMicros | Node::LocalTimestampMicros => Some(written),
+                Node::TimestampNanos | Node::LocalTimestampNanos => Some(written.div_euclid(1000)),
+                _ => return Ok(Item::Integer(written)),
+            };
+            Ok(Item::Timestamp { written, micros })
         })
     }
-}
 
-fn number<'a>(written: i64, logical: Logical) -> Item<'a> {
-    let micros = match logical {
-        Logical::None | Logical::Decimal { .. } => return Item::Number(written),
-        Logical::Date => written.checked_mul(MICROS_PER_DAY),
-        Logical::TimestampMillis => written.checked_mul(MICROS_PER_MILLI),
-        Logical::TimestampMicros => Some(written),
-        Logical::TimestampNanos => Some(written.div_euclid(1000)),
-    };
-    Item::Timestamp { written, micros }
-}
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        self.store(|_| Ok(Item::Float(value)))
+    }
 
-fn binary(bytes: &[u8], logical: Logical) -> Item<'_> {
-    match logical {
-        Logical::Decimal { scale } => Item::Decimal(decimal_of(bytes, scale)),
-        _ => Item::Binary(bytes),
+    fn visit_string<E: Error>(self, text: String) -> Result<(), E> {
+        self.store(|_| Ok(Item::Text(text)))
+    }
+
+    /// Visits an enum symbol, which is the only string that the library borrows from the schema.
+    fn visit_str<E: Error>(self, symbol: &str) -> Result<(), E> {
+        self.decoding.charge(symbol.len() / NAME_BYTES_PER_VALUE)?;
+        self.store(|_| Ok(Item::Symbol { name: symbol.to_owned(), number: None }))
+    }
+
+    fn visit_byte_buf<E: Error>(self, bytes: Vec<u8>) -> Result<(), E> {
+        self.store(|node| match node {
+            Node::Decimal(decimal) => Item::decimal(&bytes, decimal.scale.try_into().unwrap_or(i64::MAX)),
+            Node::BigDecimal => {
+                let input = &mut &bytes[..];
+                Item::decimal(take_bytes(input)?, take_long(input)?)
+            }
+            Node::Uuid(_) => Ok(Uuid::from_slice(&bytes).map_or(Item::Binary(bytes), Item::Uuid)),
+            _ => Ok(Item::Binary(bytes)),
+        })
+    }
+
+    fn visit_enum<A: EnumAccess<'de>>(self, access: A) -> Result<(), A::Error> {
+        let Node::Union(union) = self.node else { return access.variant_seed(self).map(drop) };
+        let (Branch(index), branch) = access.variant()?;
+        branch.newtype_variant_seed(Datum { node: &union.variants()[index], ..self })
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(mut self, mut access: A) -> Result<(), A::Error> {
+        let Node::Array(array) = self.node else { return Err(A::Error::custom("unexpected array")) };
+        let mut is_empty = true;
+        while access.next_element_seed(self.child(&array.items, None))?.is_some() {
+            is_empty = false;
+        }
+        self.store(|_| Ok(Item::Array { is_empty }))
+    }
+
+    fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<(), A::Error> {
+        let (decoding, mut is_empty) = (self.decoding, true);
+        match self.node {
+            // The schema has the names, and the library does not require that a record's keys are read.
+            Node::Record(record) => {
+                let is_root = self.position == Some(Position::ROOT);
+                for (index, field) in record.fields.iter().enumerate() {
+                    let planned = decoding.reader.top_level.get(index).filter(|_| is_root);
+                    let position = planned.copied().unwrap_or_else(|| self.find(&field.name));
+                    let read = access.next_value_seed(self.child(&field.schema, position));
+                    read.inspect_err(|_| decoding.error_path.borrow_mut().push(field.name.clone()))?;
+                    is_empty = false;
+                }
+            }
+            Node::Map(map) => {
+                while let Some(key) = access.next_key_seed(Key(decoding))? {
+                    let position = self.find(&key);
+                    access.next_value_seed(self.child(&map.types, position))?;
+                    is_empty = false;
+                }
+            }
+            _ => return Err(A::Error::custom("unexpected map")),
+        }
+        self.store(|_| Ok(Item::Object { is_empty }))
     }
 }
 
-impl Item<'_> {
-    fn put(self, parameter: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        let out_of_range = || format!("value is out of range for {}", parameter.parameter_type);
-        match self {
-            Item::Null => parameter.null(writer),
-            Item::Number(number) if parameter.parameter_type == Type::Timestamp => {
-                parameter.timestamp(number, writer)
+/// The decoder for the key of a map entry.
+struct Key<'a>(&'a Decoding);
+
+impl<'de> DeserializeSeed<'de> for Key<'_> {
+    type Value = String;
+
+    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<String, D::Error> {
+        self.0.check_length(&Node::String)?;
+        String::deserialize(deserializer)
+    }
+}
+
+/// The index of a union's branch, which the library offers only as an identifier.
+struct Branch(usize);
+
+impl<'de> Deserialize<'de> for Branch {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Branch, D::Error> {
+        struct Index;
+        impl Visitor<'_> for Index {
+            type Value = Branch;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a union index")
             }
-            Item::Number(number) => parameter.integer(number, writer),
-            // An integer parameter receives the raw value, without unit conversion.
-            Item::Timestamp { written, .. } if parameter.parameter_type.is_integer() => {
-                parameter.integer(written, writer)
+
+            fn visit_u64<E: Error>(self, index: u64) -> Result<Branch, E> {
+                Ok(Branch(index as usize))
             }
-            Item::Timestamp { micros, .. } => parameter.timestamp(micros.ok_or_else(out_of_range)?, writer),
-            Item::Float(number) if number.is_finite() || parameter.parameter_type == Type::Float => {
-                parameter.converted(&Value::Float(number), writer)
-            }
-            Item::Float(number) => Err(format!("cannot convert {number} to {}", parameter.parameter_type)),
-            Item::Decimal(number) => {
-                parameter.converted(&Value::Decimal(number.ok_or_else(out_of_range)?), writer)
-            }
-            Item::Boolean(value) if parameter.parameter_type.is_integer() => {
-                parameter.integer(i64::from(value), writer)
-            }
-            Item::Boolean(_) => Err(format!("cannot convert a boolean to {}", parameter.parameter_type)),
-            Item::Text(bytes) => match parameter.parameter_type {
-                Type::Varchar { .. } => parameter.varchar(utf8(bytes)?, writer),
-                _ => parameter.text(bytes, writer),
-            },
-            Item::Binary(bytes) => parameter.binary(bytes, writer),
         }
+        deserializer.deserialize_identifier(Index)
     }
 }

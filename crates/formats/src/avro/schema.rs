@@ -1,406 +1,150 @@
-//! Parses and validates Avro schemas. Named types are stored in a map and referenced by name, which allows
-//! recursive types.
+//! Parses Avro schemas with the library, after reducing them to the attributes that determine the encoding.
+//!
+//! The library cannot be given a schema as it is. It validates defaults in exponential time, and copies a
+//! type for each alias and each enclosing record. It also rejects schemas that registries accept, such as
+//! those with `"doc": null`, an `error` type, or a type without a namespace inside one that has a namespace.
 
-use super::default::{STEPS_MAX, Validator};
-use serde_json::{Map, Value as Json};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
+use crate::schema::{SchemaSource, parse_json};
+use apache_avro::{
+    Schema as Node,
+    reader::datum::GenericDatumReader,
+    schema::{DecimalSchema, InnerDecimalSchema, Name, ResolvedSchema, UuidSchema},
 };
+use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeMap;
 
-/// A validated Avro schema.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Schema {
-    pub root: Node,
-    /// Records, enums and fixed types by full name.
-    pub types: BTreeMap<String, Definition>,
-}
-
-/// An inline type or a reference to a named type.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Node {
-    Primitive {
-        primitive: Primitive,
-        logical: Logical,
-    },
-    Array(Box<Node>),
-    Map(Box<Node>),
-    Union(Vec<Node>),
-    /// A key of [`Schema::types`].
-    Named(String),
-}
-
-/// An Avro primitive type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Primitive {
-    Null,
-    Boolean,
-    Int,
-    Long,
-    Float,
-    Double,
-    Bytes,
-    String,
-}
-
-/// The logical types that affect decoding.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Logical {
-    #[default]
-    None,
-    /// Days since 1970.
-    Date,
-    TimestampMillis,
-    TimestampMicros,
-    TimestampNanos,
-    Decimal {
-        scale: u32,
-    },
-}
-
-/// A named type.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Definition {
-    /// Alternative full names, used during schema resolution.
-    pub aliases: Vec<String>,
-    pub kind: Kind,
-}
-
-/// The body of a named type.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Kind {
-    Record(Vec<RecordField>),
-    Enum { symbols: Arc<[String]>, default: Option<String> },
-    Fixed { size: usize, logical: Logical },
-}
-
-/// A field of a record type.
-#[derive(Clone, Debug, PartialEq)]
-pub struct RecordField {
-    pub name: String,
-    pub aliases: Vec<String>,
-    pub node: Node,
-    pub default: Option<Json>,
-}
-
-/// An error from parsing or validating a schema.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum SchemaError {
-    #[error("invalid JSON: {0}")]
-    Json(String),
-    #[error("{location}: {reason}")]
-    Invalid { location: String, reason: String },
-}
-
-/// The maximum number of union branches. The duplicate check takes quadratic time.
-const BRANCHES_MAX: usize = 1_000;
+pub(super) const PRIMITIVES: [&str; 8] =
+    ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 
 /// The maximum length of a field name or full type name. This bounds memory, because a namespace is copied
 /// into every name that it qualifies.
 const NAME_BYTES_MAX: usize = 512;
-
 /// The maximum number of aliases of a named type.
 const ALIASES_MAX: usize = 100;
+/// The maximum number of types and symbols, each counted once for every record that encloses it.
+const WEIGHT_MAX: usize = 200_000;
+/// The prefix that the library sees on names without a namespace.
+const NO_NAMESPACE: &str = "_no_namespace_.";
 
-const PRIMITIVES: [(&str, Primitive); 8] = [
-    ("null", Primitive::Null),
-    ("boolean", Primitive::Boolean),
-    ("int", Primitive::Int),
-    ("long", Primitive::Long),
-    ("float", Primitive::Float),
-    ("double", Primitive::Double),
-    ("bytes", Primitive::Bytes),
-    ("string", Primitive::String),
-];
-
-impl Primitive {
-    pub fn name(self) -> &'static str {
-        PRIMITIVES[self as usize].0
-    }
-
-    pub(super) fn from_name(name: &str) -> Option<Primitive> {
-        PRIMITIVES.iter().find(|(known, _)| *known == name).map(|(_, primitive)| *primitive)
-    }
+/// A parsed Avro schema.
+pub(crate) struct Schema {
+    resolved: Resolved,
+    /// The annotations of each named type, by full name.
+    annotations: BTreeMap<String, Annotations>,
+    /// The work that parsing took.
+    pub(crate) weight: usize,
 }
 
-impl Node {
-    /// Returns a primitive type with no logical type.
-    pub fn of(primitive: Primitive) -> Node {
-        Node::Primitive { primitive, logical: Logical::None }
-    }
+#[ouroboros::self_referencing]
+struct Resolved {
+    /// The referenced schemas, followed by the schema itself.
+    documents: Vec<Node>,
+    #[borrows(documents)]
+    #[covariant]
+    names: ResolvedSchema<'this>,
+    #[borrows(documents, names)]
+    #[covariant]
+    reader: GenericDatumReader<'this>,
 }
 
-/// Strips the namespace from a full name.
-pub(crate) fn short_name(full: &str) -> &str {
-    full.rsplit_once('.').map_or(full, |(_, short)| short)
+/// The attributes of a named type that are withheld from the library.
+#[derive(Default)]
+pub(super) struct Annotations {
+    pub(super) aliases: Vec<String>,
+    pub(super) fields: Vec<FieldAnnotations>,
+}
+
+pub(super) struct FieldAnnotations {
+    pub(super) aliases: Vec<String>,
+    pub(super) default: Option<Json>,
 }
 
 impl Schema {
-    /// Parses and validates a schema from a JSON string.
-    pub fn parse(text: &str) -> Result<Schema, SchemaError> {
-        let json: Json = serde_json::from_str(text).map_err(|error| SchemaError::Json(error.to_string()))?;
-        Schema::from_json(&json)
-    }
-
-    /// Builds a schema from JSON, enforcing size limits and validating defaults.
-    pub fn from_json(json: &Json) -> Result<Schema, SchemaError> {
-        let mut parser = Parser { types: BTreeMap::new(), has_limits: true };
-        let root = parser.node(json, "", "schema")?;
-        let schema = Schema { root, types: parser.types };
-        schema.check_defaults()?;
-        Ok(schema)
-    }
-
-    /// Parses a schema that was accepted earlier, possibly by a version with fewer limits.
-    pub fn from_stored_json(json: &Json) -> Result<Schema, SchemaError> {
-        let mut parser = Parser { types: BTreeMap::new(), has_limits: false };
-        let root = parser.node(json, "", "schema")?;
-        Ok(Schema { root, types: parser.types })
-    }
-
-    /// Returns the definition of a named type.
-    ///
-    /// # Panics
-    ///
-    /// Panics if `name` is undefined. Names taken from this schema's nodes are always defined.
-    pub(crate) fn definition(&self, name: &str) -> &Definition {
-        self.types.get(name).expect("names in a schema's nodes are defined in it")
-    }
-
-    fn check_defaults(&self) -> Result<(), SchemaError> {
-        let mut validator = Validator::new(self);
-        for (name, definition) in &self.types {
-            let Kind::Record(fields) = &definition.kind else { continue };
-            for field in fields {
-                if let Some(default) = &field.default
-                    && !validator.fits(&field.node, default)
-                {
-                    let location = format!("{name}.{}", field.name);
-                    if validator.is_exhausted() {
-                        let reason =
-                            format!("the defaults take over {STEPS_MAX} steps to validate; simplify them");
-                        return Err(invalid(&location, reason));
-                    }
-                    return Err(invalid(
-                        &location,
-                        format!("default value {default} does not match the field's type"),
-                    ));
-                }
-            }
+    pub(crate) fn parse(source: &SchemaSource) -> Result<Schema, String> {
+        // As fields of one record, the documents can use the types of their predecessors.
+        let (mut reducer, mut fields) = (Reducer::default(), Vec::new());
+        for text in source.references.iter().map(|(_, text)| text).chain([&source.text]) {
+            fields.push(field(&format!("f{}", fields.len()), reducer.reduce(&parse_json(text)?, "")?));
         }
-        Ok(())
+        let mut all = json!({ "type": "record", "name": "documents" });
+        all["fields"] = fields.into();
+        let describe = |error: apache_avro::Error| error.to_string().replace(NO_NAMESPACE, "");
+        let Node::Record(all) = Node::parse(all).map_err(describe)? else { unreachable!("it is a record") };
+        let resolved = Resolved::try_new(
+            all.fields.into_iter().map(|field| field.schema).collect(),
+            |documents| ResolvedSchema::new_with_schemata(documents.iter().collect()),
+            |documents, names| {
+                let root = &documents[source.references.len()];
+                GenericDatumReader::builder(root).resolved_writer_schemata(names.clone()).build()
+            },
+        );
+        Ok(Schema {
+            resolved: resolved.map_err(describe)?,
+            annotations: reducer.types,
+            weight: reducer.weight,
+        })
+    }
+
+    pub(crate) fn root(&self) -> &Node {
+        self.resolve(self.resolved.borrow_documents().last().expect("the last document is the schema"))
+    }
+
+    pub(super) fn datum_reader(&self) -> &GenericDatumReader<'_> {
+        self.resolved.borrow_reader()
+    }
+
+    /// Returns the definition of `node` if it is a reference, and otherwise `node` itself.
+    pub(super) fn resolve<'s>(&'s self, node: &'s Node) -> &'s Node {
+        match node {
+            Node::Ref { name } => self.resolved.borrow_names().get_names()[name],
+            _ => node,
+        }
+    }
+
+    /// Returns the named types, sorted by name.
+    pub(super) fn definitions(&self) -> Vec<&Node> {
+        let mut all = Vec::from_iter(self.resolved.borrow_names().get_names().values().copied());
+        all.sort_by_key(|&node| node.name().map(full_name));
+        all
+    }
+
+    pub(super) fn annotations(&self, name: &Name) -> &Annotations {
+        &self.annotations[full_name(name)]
     }
 }
 
-fn invalid(location: &str, reason: impl Into<String>) -> SchemaError {
-    SchemaError::Invalid { location: location.to_owned(), reason: reason.into() }
+/// Returns a type's full name as the schema's author wrote it.
+pub(super) fn full_name(name: &Name) -> &str {
+    name.as_ref().strip_prefix(NO_NAMESPACE).unwrap_or(name.as_ref())
 }
 
-struct Parser {
-    types: BTreeMap<String, Definition>,
-    has_limits: bool,
+/// Returns the size of a fixed type, with or without a logical type.
+pub(super) fn fixed_size(node: &Node) -> Option<usize> {
+    match node {
+        Node::Fixed(fixed)
+        | Node::Duration(fixed)
+        | Node::Uuid(UuidSchema::Fixed(fixed))
+        | Node::Decimal(DecimalSchema { inner: InnerDecimalSchema::Fixed(fixed), .. }) => Some(fixed.size),
+        _ => None,
+    }
 }
 
-impl Parser {
-    fn check_limit(
-        &self,
-        quantity: &str,
-        count: usize,
-        max: usize,
-        location: &str,
-    ) -> Result<(), SchemaError> {
-        if self.has_limits && count > max {
-            return Err(invalid(location, format!("{quantity} is {count}; the maximum is {max}")));
-        }
-        Ok(())
-    }
-
-    /// Parses a type within the enclosing `namespace`. `location` is used in error messages.
-    fn node(&mut self, json: &Json, namespace: &str, location: &str) -> Result<Node, SchemaError> {
-        match json {
-            Json::String(name) => self.reference(name, namespace, location),
-            Json::Array(branches) => self.union(branches, namespace, location),
-            Json::Object(object) => self.object(object, namespace, location),
-            _ => Err(invalid(location, format!("expected a string, array or object, found {json}"))),
-        }
-    }
-
-    fn reference(&self, name: &str, namespace: &str, location: &str) -> Result<Node, SchemaError> {
-        if let Some(primitive) = Primitive::from_name(name) {
-            return Ok(Node::of(primitive));
-        }
-        // Resolve an unqualified name in the enclosing namespace first. Older schemas rely on the fallback to
-        // the null namespace.
-        let qualified = qualify(name, namespace);
-        let known = [qualified.as_str(), name].into_iter().find(|name| self.types.contains_key(*name));
-        match known {
-            Some(name) => Ok(Node::Named(name.to_owned())),
-            None => Err(invalid(location, format!("unknown type {name:?}"))),
-        }
-    }
-
-    fn union(&mut self, branches: &[Json], namespace: &str, location: &str) -> Result<Node, SchemaError> {
-        if branches.len() > BRANCHES_MAX {
-            return Err(invalid(location, format!("a union has more than {BRANCHES_MAX} branches")));
-        }
-        let mut nodes: Vec<Node> = Vec::new();
-        for (number, branch) in branches.iter().enumerate() {
-            let location = format!("{location}, branch {number}");
-            let node = self.node(branch, namespace, &location)?;
-            if matches!(node, Node::Union(_)) {
-                return Err(invalid(&location, "a union cannot directly contain another union"));
-            }
-            if nodes.iter().any(|other| is_same_branch(other, &node)) {
-                return Err(invalid(&location, "duplicate type in union"));
-            }
-            nodes.push(node);
-        }
-        Ok(Node::Union(nodes))
-    }
-
-    fn object(
-        &mut self,
-        object: &Map<String, Json>,
-        namespace: &str,
-        location: &str,
-    ) -> Result<Node, SchemaError> {
-        let kind = match object.get("type") {
-            Some(Json::String(kind)) => kind.as_str(),
-            Some(inner @ (Json::Object(_) | Json::Array(_))) => return self.node(inner, namespace, location),
-            _ => return Err(invalid(location, "missing attribute \"type\"")),
-        };
-        match kind {
-            "record" | "error" => self.record(object, namespace, location),
-            "enum" => self.enumeration(object, namespace, location),
-            "fixed" => self.fixed(object, namespace, location),
-            "array" => Ok(Node::Array(Box::new(self.part(object, "items", namespace, location)?))),
-            "map" => Ok(Node::Map(Box::new(self.part(object, "values", namespace, location)?))),
-            name => Ok(match self.reference(name, namespace, location)? {
-                Node::Primitive { primitive, .. } => {
-                    let logical = match primitive {
-                        Primitive::Int | Primitive::Long | Primitive::Bytes => logical_of(object, primitive),
-                        _ => Logical::None,
-                    };
-                    Node::Primitive { primitive, logical }
-                }
-                other => other,
-            }),
-        }
-    }
-
-    fn part(
-        &mut self,
-        object: &Map<String, Json>,
-        name: &str,
-        namespace: &str,
-        location: &str,
-    ) -> Result<Node, SchemaError> {
-        let part =
-            object.get(name).ok_or_else(|| invalid(location, format!("missing attribute {name:?}")))?;
-        self.node(part, namespace, &format!("{location}, {name}"))
-    }
-
-    fn record(
-        &mut self,
-        object: &Map<String, Json>,
-        enclosing: &str,
-        location: &str,
-    ) -> Result<Node, SchemaError> {
-        let name = self.define(object, enclosing, location, Kind::Record(Vec::new()))?;
-        let namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace).to_owned();
-        let Some(Json::Array(list)) = object.get("fields") else {
-            return Err(invalid(&name, "missing attribute \"fields\""));
-        };
-        let mut fields: Vec<RecordField> = Vec::new();
-        let mut names = BTreeSet::new();
-        for (number, field) in list.iter().enumerate() {
-            let location = format!("{name}, field {number}");
-            let Json::Object(field) = field else {
-                return Err(invalid(&location, "a field must be a JSON object"));
-            };
-            let field_name = name_of(field, &location)?;
-            self.check_limit("the length of the name", field_name.len(), NAME_BYTES_MAX, &location)?;
-            if !names.insert(field_name) {
-                return Err(invalid(&name, format!("duplicate field {field_name:?}")));
-            }
-            let location = format!("{name}.{field_name}");
-            let json = field.get("type").ok_or_else(|| invalid(&location, "missing attribute \"type\""))?;
-            let node = self.node(json, &namespace, &location)?;
-            let aliases = strings_of(field, "aliases", &location)?;
-            let default = field.get("default").cloned();
-            fields.push(RecordField { name: field_name.to_owned(), aliases, node, default });
-        }
-        let definition = self.types.get_mut(&name).expect("defined above");
-        definition.kind = Kind::Record(fields);
-        Ok(Node::Named(name))
-    }
-
-    fn enumeration(
-        &mut self,
-        object: &Map<String, Json>,
-        enclosing: &str,
-        location: &str,
-    ) -> Result<Node, SchemaError> {
-        let symbols = strings_of(object, "symbols", location)?;
-        if symbols.is_empty() {
-            return Err(invalid(location, "attribute \"symbols\" is missing or empty"));
-        }
-        let mut seen = BTreeSet::new();
-        for symbol in &symbols {
-            check_name(symbol, location)?;
-            if !seen.insert(symbol) {
-                return Err(invalid(location, format!("duplicate enum symbol {symbol}")));
-            }
-        }
-        let default = object.get("default").and_then(Json::as_str).map(str::to_owned);
-        if let Some(default) = default.as_ref().filter(|default| !symbols.contains(default)) {
-            return Err(invalid(location, format!("default value {default:?} is not a symbol of the enum")));
-        }
-        self.define(object, enclosing, location, Kind::Enum { symbols: symbols.into(), default })
-            .map(Node::Named)
-    }
-
-    fn fixed(
-        &mut self,
-        object: &Map<String, Json>,
-        enclosing: &str,
-        location: &str,
-    ) -> Result<Node, SchemaError> {
-        let size = object.get("size").and_then(Json::as_u64).and_then(|size| i32::try_from(size).ok());
-        let size = size
-            .ok_or_else(|| invalid(location, "attribute \"size\" must be a non-negative 32-bit integer"))?
-            as usize;
-        let logical = logical_of(object, Primitive::Bytes);
-        self.define(object, enclosing, location, Kind::Fixed { size, logical }).map(Node::Named)
-    }
-
-    /// Registers a named type and returns its full name.
-    fn define(
-        &mut self,
-        object: &Map<String, Json>,
-        enclosing: &str,
-        location: &str,
-        kind: Kind,
-    ) -> Result<String, SchemaError> {
-        let declared = object
-            .get("name")
-            .and_then(Json::as_str)
-            .ok_or_else(|| invalid(location, "missing attribute \"name\""))?;
-        let namespace = object.get("namespace").and_then(Json::as_str).unwrap_or(enclosing);
-        let name = qualify(declared, namespace);
-        self.check_limit("the length of the full name", name.len(), NAME_BYTES_MAX, location)?;
-        name.split('.').try_for_each(|part| check_name(part, location))?;
-        if Primitive::from_name(&name).is_some() {
-            return Err(invalid(location, format!("cannot redefine primitive type {name}")));
-        }
-        let type_namespace = name.rsplit_once('.').map_or("", |(namespace, _)| namespace);
-        let aliases = strings_of(object, "aliases", location)?;
-        self.check_limit("the number of aliases", aliases.len(), ALIASES_MAX, location)?;
-        let aliases = aliases.iter().map(|alias| qualify(alias, type_namespace)).collect();
-        if self.types.insert(name.clone(), Definition { aliases, kind }).is_some() {
-            return Err(invalid(location, format!("{name} is defined twice")));
-        }
-        Ok(name)
+/// Returns the primitive type that a logical type annotates. Returns other types unchanged.
+pub(super) fn underlying(node: &Node) -> &Node {
+    match node {
+        Node::Date | Node::TimeMillis => &Node::Int,
+        Node::TimeMicros
+        | Node::TimestampMillis
+        | Node::TimestampMicros
+        | Node::TimestampNanos
+        | Node::LocalTimestampMillis
+        | Node::LocalTimestampMicros
+        | Node::LocalTimestampNanos => &Node::Long,
+        Node::Uuid(UuidSchema::String) => &Node::String,
+        Node::BigDecimal
+        | Node::Uuid(UuidSchema::Bytes)
+        | Node::Decimal(DecimalSchema { inner: InnerDecimalSchema::Bytes, .. }) => &Node::Bytes,
+        _ => node,
     }
 }
 
@@ -409,63 +153,142 @@ pub(super) fn qualify(name: &str, namespace: &str) -> String {
     if name.contains('.') || namespace.is_empty() { name.to_owned() } else { format!("{namespace}.{name}") }
 }
 
-/// Returns whether two union branches are duplicates. Avro distinguishes branches only by type name.
-fn is_same_branch(one: &Node, other: &Node) -> bool {
-    match (one, other) {
-        (Node::Primitive { primitive: one, .. }, Node::Primitive { primitive: other, .. }) => one == other,
-        (Node::Array(_), Node::Array(_)) | (Node::Map(_), Node::Map(_)) => true,
-        (Node::Named(one), Node::Named(other)) => one == other,
-        _ => false,
+/// Builds the JSON that the library parses, and enforces the limits.
+#[derive(Default)]
+struct Reducer {
+    types: BTreeMap<String, Annotations>,
+    weight: usize,
+    /// The number of enclosing records.
+    depth: usize,
+}
+
+impl Reducer {
+    fn charge(&mut self, weight: usize) -> Result<(), String> {
+        self.weight += weight;
+        check_limit("the number of types, weighted by nesting depth,", self.weight, WEIGHT_MAX)
     }
-}
 
-fn name_of<'j>(object: &'j Map<String, Json>, location: &str) -> Result<&'j str, SchemaError> {
-    let name = object
-        .get("name")
-        .and_then(Json::as_str)
-        .ok_or_else(|| invalid(location, "missing attribute \"name\""))?;
-    check_name(name, location)?;
-    Ok(name)
-}
-
-/// Returns whether `name` matches `[A-Za-z_][A-Za-z0-9_]*`.
-pub(super) fn is_valid_name(name: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_')
-}
-
-fn check_name(name: &str, location: &str) -> Result<(), SchemaError> {
-    if is_valid_name(name) { Ok(()) } else { Err(invalid(location, format!("invalid name {name:?}"))) }
-}
-
-fn strings_of(object: &Map<String, Json>, name: &str, location: &str) -> Result<Vec<String>, SchemaError> {
-    let Some(json) = object.get(name) else { return Ok(Vec::new()) };
-    let list =
-        json.as_array().ok_or_else(|| invalid(location, format!("attribute {name:?} must be an array")))?;
-    let text = |json: &Json| json.as_str().map(str::to_owned);
-    list.iter()
-        .map(text)
-        .collect::<Option<_>>()
-        .ok_or_else(|| invalid(location, format!("attribute {name:?} must contain only strings")))
-}
-
-/// Parses the `logicalType` attribute. Unknown or invalid logical types are ignored, as the specification
-/// requires.
-fn logical_of(object: &Map<String, Json>, primitive: Primitive) -> Logical {
-    let number = |name: &str| object.get(name).map_or(Some(0), Json::as_u64);
-    match (object.get("logicalType").and_then(Json::as_str), primitive) {
-        (Some("date"), Primitive::Int) => Logical::Date,
-        (Some("timestamp-millis" | "local-timestamp-millis"), Primitive::Long) => Logical::TimestampMillis,
-        (Some("timestamp-micros" | "local-timestamp-micros"), Primitive::Long) => Logical::TimestampMicros,
-        (Some("timestamp-nanos" | "local-timestamp-nanos"), Primitive::Long) => Logical::TimestampNanos,
-        (Some("decimal"), Primitive::Bytes) => match (number("precision"), number("scale")) {
-            (Some(precision), Some(scale))
-                if precision > 0 && scale <= precision && scale <= u64::from(u16::MAX) =>
-            {
-                Logical::Decimal { scale: scale as u32 }
+    fn reduce(&mut self, json: &Json, namespace: &str) -> Result<Json, String> {
+        self.charge(self.depth.max(1))?;
+        let object = match json {
+            Json::String(name) if PRIMITIVES.contains(&name.as_str()) => return Ok(json.clone()),
+            Json::String(name) => return self.reference(name, namespace),
+            Json::Array(branches) => {
+                return branches.iter().map(|branch| self.reduce(branch, namespace)).collect();
             }
-            _ => Logical::None,
-        },
-        _ => Logical::None,
+            Json::Object(object) => object,
+            _ => return Err(format!("expected a string, array or object, found {json}")),
+        };
+        let kind = attribute(json, "type")?;
+        let mut reduced = match kind.as_str().unwrap_or_default() {
+            "record" | "error" => return self.record(json, namespace),
+            "enum" => {
+                let symbols = strings(json, "symbols")?;
+                attribute(json, "symbols")?;
+                self.charge(symbols.len() * self.depth.max(1))?;
+                let name = self.define(json, namespace)?;
+                let mut reduced = json!({ "name": library_name(&name), "symbols": symbols });
+                if let Some(default) = json["default"].as_str() {
+                    reduced["default"] = default.into();
+                }
+                reduced
+            }
+            "fixed" => {
+                let mut reduced = logical_type(object);
+                reduced["name"] = library_name(&self.define(json, namespace)?);
+                reduced["size"] = attribute(json, "size")?.clone();
+                reduced
+            }
+            "array" => Json::from_iter([("items", self.reduce(attribute(json, "items")?, namespace)?)]),
+            "map" => Json::from_iter([("values", self.reduce(attribute(json, "values")?, namespace)?)]),
+            name if PRIMITIVES.contains(&name) => logical_type(object),
+            _ => return self.reduce(kind, namespace),
+        };
+        reduced["type"] = kind.clone();
+        Ok(reduced)
     }
+
+    /// Resolves a name in the enclosing namespace, or else in the null namespace.
+    fn reference(&mut self, name: &str, namespace: &str) -> Result<Json, String> {
+        let qualified = qualify(name, namespace);
+        self.charge(qualified.len() / 16)?;
+        let known = [qualified.as_str(), name].into_iter().find(|name| self.types.contains_key(*name));
+        known.map(library_name).ok_or_else(|| format!("unknown type {name:?}"))
+    }
+
+    fn record(&mut self, json: &Json, enclosing: &str) -> Result<Json, String> {
+        let name = self.define(json, enclosing)?;
+        let declared =
+            json["fields"].as_array().ok_or_else(|| format!("{name}: missing attribute \"fields\""))?;
+        let (mut fields, mut annotations) = (Vec::new(), Vec::new());
+        self.depth += 1;
+        for json in declared {
+            let field_name = json["name"].as_str().ok_or_else(|| format!("{name}: a field has no name"))?;
+            check_limit("the length of a field name", field_name.len(), NAME_BYTES_MAX)?;
+            let reduced = attribute(json, "type").and_then(|kind| self.reduce(kind, namespace_of(&name)));
+            fields.push(field(field_name, reduced.map_err(|reason| format!("{field_name}: {reason}"))?));
+            let default = json.get("default").cloned();
+            annotations.push(FieldAnnotations { aliases: strings(json, "aliases")?, default });
+        }
+        self.depth -= 1;
+        let mut reduced = json!({ "type": "record", "name": library_name(&name) });
+        reduced["fields"] = fields.into();
+        self.types.entry(name).or_default().fields = annotations;
+        Ok(reduced)
+    }
+
+    /// Registers a named type and returns its full name.
+    fn define(&mut self, json: &Json, enclosing: &str) -> Result<String, String> {
+        let declared = json["name"].as_str().ok_or("missing attribute \"name\"")?;
+        let name = qualify(declared, json["namespace"].as_str().unwrap_or(enclosing));
+        check_limit("the length of the full name", name.len(), NAME_BYTES_MAX)?;
+        if name.starts_with('.') || name.starts_with(NO_NAMESPACE) || PRIMITIVES.contains(&name.as_str()) {
+            return Err(format!("invalid type name {name:?}"));
+        }
+        let aliases = strings(json, "aliases")?;
+        check_limit("the number of aliases", aliases.len(), ALIASES_MAX)?;
+        self.charge((1 + aliases.len()) * name.len() / 16)?;
+        let aliases = aliases.iter().map(|alias| qualify(alias, namespace_of(&name))).collect();
+        match self.types.insert(name.clone(), Annotations { aliases, fields: Vec::new() }) {
+            Some(_) => Err(format!("{name} is defined twice")),
+            None => Ok(name),
+        }
+    }
+}
+
+fn field(name: &str, kind: Json) -> Json {
+    Json::from_iter([("name", name.into()), ("type", kind)])
+}
+
+fn namespace_of(name: &str) -> &str {
+    name.rsplit_once('.').map_or("", |(namespace, _)| namespace)
+}
+
+fn library_name(name: &str) -> Json {
+    if name.contains('.') { name.into() } else { format!("{NO_NAMESPACE}{name}").into() }
+}
+
+/// Returns the attributes of a logical type. An invalid one is ignored, as the specification requires.
+fn logical_type(object: &Map<String, Json>) -> Json {
+    let number = |name: &str| object.get(name).map_or(Some(0), Json::as_u64);
+    match object.get("logicalType").and_then(Json::as_str) {
+        Some("decimal") => {
+            json!({ "logicalType": "decimal", "precision": number("precision"), "scale": number("scale") })
+        }
+        Some(name) => json!({ "logicalType": name }),
+        None => json!({}),
+    }
+}
+
+fn attribute<'j>(json: &'j Json, name: &str) -> Result<&'j Json, String> {
+    json.get(name).ok_or_else(|| format!("missing attribute {name:?}"))
+}
+
+fn strings(json: &Json, name: &str) -> Result<Vec<String>, String> {
+    let list = json.get(name).map_or(Ok(Vec::new()), serde::Deserialize::deserialize);
+    list.map_err(|_| format!("attribute {name:?} must be an array of strings"))
+}
+
+fn check_limit(quantity: &str, count: usize, max: usize) -> Result<(), String> {
+    if count > max { Err(format!("{quantity} is {count}; the maximum is {max}")) } else { Ok(()) }
 }

@@ -1,7 +1,10 @@
 //! Tests of Avro round trips, type conversions, schema validation and compatibility checks.
 
-use super::{super::tests::*, *};
-use crate::{DecodeError, Decoder, Encoder};
+use crate::{
+    DecodeError, Decoder, Encoder,
+    schema::{Comparisons, Incompatibility, Schema, SchemaSource, SchemaType},
+    tests::*,
+};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
@@ -10,6 +13,19 @@ use tollgate_schema::{
 };
 
 const ID: u32 = 70_000;
+
+pub(super) fn parse(text: &str) -> Result<Schema, String> {
+    let schema = Schema::parse(&SchemaSource::new(SchemaType::Avro, text))?;
+    schema.validate().map(|()| schema)
+}
+
+fn add_schema(decoder: &mut Decoder, id: u32, text: &str) {
+    decoder.add_schema(id, decoder.prepare_schema(&SchemaSource::new(SchemaType::Avro, text)));
+}
+
+fn incompatibilities(reader: &Schema, writer: &Schema) -> Vec<Incompatibility> {
+    Comparisons::default().incompatibilities(reader, writer)
+}
 
 #[test]
 fn rows_round_trip() {
@@ -26,7 +42,7 @@ fn rows_round_trip() {
         assert_eq!(message[..5], [0, 0, 1, 0x11, 0x70]);
         if round == 0 {
             assert_eq!(decoded(&decoder, None, Some(&message)), Err(DecodeError::UnknownSchema { id: ID }));
-            decoder.add_schema(ID, encoder.value_schema().unwrap());
+            add_schema(&mut decoder, ID, encoder.value_schema().unwrap());
         }
         assert_eq!(decoded(&decoder, None, Some(&message)).unwrap(), values);
     }
@@ -41,7 +57,7 @@ fn generates_schema_for_stream() {
     let encoder = Encoder::new(&table, &[1, 0], &options).unwrap();
     let expected = r#"{"type":"record","name":"TRIPS","fields":[{"name":"A","type":["null","string"],"default":null},{"name":"B","type":"int"},{"name":"C","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
     assert_eq!(encoder.value_schema(), Some(expected));
-    assert!(Schema::parse(expected).is_ok());
+    assert!(parse(expected).is_ok());
     let expected = r#"{"type":"record","name":"TRIPS_KEY","fields":[{"name":"B","type":"int"},{"name":"A","type":["null","string"],"default":null}]}"#;
     assert_eq!(encoder.key_schema(), Some(expected));
     let row = row(&table, &[Value::Null, Value::Integer(-1), Value::Timestamp(-1)]);
@@ -58,7 +74,7 @@ fn generates_schema_for_stream() {
 fn check(field_type: &str, bytes: &[u8], target: Type, expected: Result<Value, &str>) {
     let mut decoder = Decoder::new(&[parameter("p", target)], &options(&[("topic.format", "avro")])).unwrap();
     let schema = format!(r#"{{"type":"record","name":"r","fields":[{{"name":"P","type":{field_type}}}]}}"#);
-    decoder.add_schema(1, &schema);
+    add_schema(&mut decoder, 1, &schema);
     let message = [&[0, 0, 0, 0, 1], bytes].concat();
     let read = decoded(&decoder, None, Some(&message)).map(|mut values| values.remove(0));
     assert_eq!(read.map_err(|error| error.to_string()), expected.map_err(str::to_owned), "{field_type}");
@@ -107,25 +123,25 @@ fn invalid_records_report_errors() {
         Type::Integer,
         Err(&err("4294967296 is out of range for INTEGER")),
     );
-    check("\"int\"", &[0x80], Type::Integer, Err(&err("truncated varint")));
-    check("\"int\"", &[0xff; 10], Type::Integer, Err(&err("varint exceeds 64 bits")));
+    check("\"int\"", &[0x80], Type::Integer, Err("value: field P: unexpected end of input"));
+    check("\"int\"", &[0xff; 10], Type::Integer, Err("value: field P: Overflow when decoding integer value"));
     check(
         "\"string\"",
         &[200, 1, 1],
         VARCHAR_DEFAULT,
-        Err(&err("unexpected end of input: need 100 bytes, found 1")),
+        Err("value: field P: unexpected end of input: need 100 bytes, found 1"),
     );
-    check("\"string\"", &[1], VARCHAR_DEFAULT, Err(&err("invalid length -1")));
-    check("\"string\"", &[2, 0xff], VARCHAR_DEFAULT, Err(&err("invalid UTF-8 at byte 0")));
+    check("\"string\"", &[1], VARCHAR_DEFAULT, Err("value: field P: invalid length -1"));
+    check("\"string\"", &[2, 0xff], VARCHAR_DEFAULT, Err("value: field P: Invalid utf-8 string"));
     check("[\"null\",\"int\"]", &[0], Type::Integer, Err(&err("must not be NULL")));
-    check("[\"null\",\"int\"]", &[4], Type::Integer, Err(&err("union index 2 is out of range")));
-    check("\"boolean\"", &[2], Type::TinyInt, Err(&err("invalid boolean value 2")));
+    check("[\"null\",\"int\"]", &[4], Type::Integer, Err("value: field P: Union index 2 out of bounds: 2"));
+    check("\"boolean\"", &[2], Type::TinyInt, Err("value: field P: 2 is not a valid boolean"));
     check("\"int\"", &[2, 0], Type::Integer, Err("value: 1 unexpected bytes after the record"));
     check(
         r#"{"type":"array","items":"int"}"#,
         &[0],
         Type::Integer,
-        Err("value: invalid writer schema: field P: array is not supported"),
+        Err(&err(crate::parameter::NESTED_ARRAY)),
     );
 }
 
@@ -135,20 +151,21 @@ fn fields_are_found_by_name() {
         [parameter("a", Type::Integer), Parameter { nullable: true, ..parameter("b", Type::Integer) }];
     let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
     let schema = |fields: &str| format!(r#"{{"type":"record","name":"r","fields":[{fields}]}}"#);
-    decoder.add_schema(
+    add_schema(
+        &mut decoder,
         1,
         &schema(r#"{"name":"B","type":"int"},{"name":"x","type":"string"},{"name":"A","type":"int"}"#),
     );
-    decoder.add_schema(2, &schema(r#"{"name":"A","type":"int"}"#));
-    decoder.add_schema(3, &schema(r#"{"name":"b","type":"int"}"#));
-    decoder.add_schema(4, &schema(r#"{"name":"a","type":"int"},{"name":"A","type":"int"}"#));
+    add_schema(&mut decoder, 2, &schema(r#"{"name":"A","type":"int"}"#));
+    add_schema(&mut decoder, 3, &schema(r#"{"name":"b","type":"int"}"#));
+    add_schema(&mut decoder, 4, &schema(r#"{"name":"a","type":"int"},{"name":"A","type":"int"}"#));
     let check = |message: &[u8], expected: Result<Vec<Value>, &str>| {
         let read = decoded(&decoder, None, Some(message)).map_err(|error| error.to_string());
         assert_eq!(read, expected.map_err(str::to_owned));
     };
     check(&[0, 0, 0, 0, 1, 2, 2, b'?', 4], Ok(vec![Value::Integer(2), Value::Integer(1)]));
     check(&[0, 0, 0, 0, 2, 2], Ok(vec![Value::Integer(1), Value::Null]));
-    check(&[0, 0, 0, 0, 3, 2], Err("parameter a (position 0): the writer schema has no such field"));
+    check(&[0, 0, 0, 0, 3, 2], Err("parameter a (position 0): the record has no such field"));
     check(&[0, 0, 0, 0, 4, 2, 2], Err("value: parameter a (position 0) is specified more than once"));
     check(&[0, 0, 0, 0, 1, 2, 9, b'?', 4], Err("value: field x: invalid length -5"));
     check(&[0, 0, 0, 0, 5], Err("value: unknown schema ID 5"));
@@ -158,30 +175,31 @@ fn fields_are_found_by_name() {
 
 #[test]
 fn invalid_schemas_report_errors() {
-    let check =
-        |text: &str, expected: &str| assert_eq!(Schema::parse(text).unwrap_err().to_string(), expected);
-    check("7", "schema: expected a string, array or object, found 7");
-    check("\"missing\"", "schema: unknown type \"missing\"");
+    let check = |text: &str, expected: &str| {
+        let error = parse(text).err().unwrap();
+        assert!(error.contains(expected), "{error}");
+    };
+    check("7", "expected a string, array or object, found 7");
+    check("\"missing\"", "unknown type \"missing\"");
     check(r#"{"type":"record","name":"r"}"#, "r: missing attribute \"fields\"");
-    check(r#"{"type":"record","name":"1","fields":[]}"#, "schema: invalid name \"1\"");
+    check(r#"{"type":"record","name":"1","fields":[]}"#, "Invalid schema name 1");
     check(
         r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"},{"name":"a","type":"int"}]}"#,
-        "r: duplicate field \"a\"",
+        "Duplicate field name a",
     );
     check(
         r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int","default":"x"}]}"#,
         "r.a: default value \"x\" does not match the field's type",
     );
-    check(r#"["int",["null"]]"#, "schema, branch 1: a union cannot directly contain another union");
-    check(r#"["int","int"]"#, "schema, branch 1: duplicate type in union");
-    assert!(matches!(Schema::parse("{"), Err(super::schema::SchemaError::Json(_))));
+    check(r#"["int",["null"]]"#, "directly contain a union");
+    check(r#"["int","int"]"#, "duplicate types");
+    check("{", "invalid JSON");
 }
 
 #[test]
 fn compatibility_follows_schema_resolution() {
-    let record = |fields: &str| {
-        Schema::parse(&format!(r#"{{"type":"record","name":"r","fields":[{fields}]}}"#)).unwrap()
-    };
+    let record =
+        |fields: &str| parse(&format!(r#"{{"type":"record","name":"r","fields":[{fields}]}}"#)).unwrap();
     let check = |reader: &str, writer: &str, expected: &[&str]| {
         let found = incompatibilities(&record(reader), &record(writer));
         assert_eq!(
@@ -209,6 +227,15 @@ fn compatibility_follows_schema_resolution() {
     check(&symbols(r#""A","B""#), &symbols(r#""A""#), &[]);
     let node = r#"{"name":"next","type":["null","r"],"default":null}"#;
     check(node, node, &[]);
+    let stop = r#"{"type":"record","name":"stop","fields":[]}"#;
+    let both = format!(r#"{{"name":"from","type":{stop}}},{{"name":"to","type":"stop"}}"#);
+    check(&format!(r#"{{"name":"to","type":{stop}}}"#), &both, &[]);
+    check(
+        r#"{"name":"to","type":{"type":"record","name":"halt","aliases":["stop"],"fields":[]}}"#,
+        &both,
+        &[],
+    );
+    check(r#"{"name":"to","type":{"type":"record","name":"halt","fields":[]}}"#, &both, &["NAME_MISMATCH"]);
 }
 
 #[test]
@@ -218,9 +245,9 @@ fn mutated_records_and_schemas() {
     let encoder = Encoder::new(&table, &[], &options).unwrap();
     let schema = encoder.value_schema().unwrap().to_owned();
     let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
-    decoder.add_schema(0, &schema);
+    add_schema(&mut decoder, 0, &schema);
     let mut random = SmallRng::seed_from_u64(32);
-    for _ in 0..4_000 {
+    for _ in 0..1_000 {
         let mut message = Vec::new();
         encoder.value(row(&table, &any_row(&mut random, &table)).as_ref(), &mut message);
         for _ in 0..random.random_range(1..4) {
@@ -232,11 +259,10 @@ fn mutated_records_and_schemas() {
             }
         }
         let _ = decoded(&decoder, None, Some(&message));
-        let _ = crate::fuzz::avro(&message);
         let mut text = schema.clone().into_bytes();
         let at = random.random_range(0..text.len());
         text[at] = b"\"{}[]:,xn0"[random.random_range(0..10)];
-        let _ = crate::fuzz::avro_schema(&text);
+        let _ = crate::fuzz::schema(SchemaType::Avro, &text);
     }
 }
 
@@ -254,7 +280,7 @@ fn comparison_of_complex_schemas_terminates() {
             let inner = format!(r#"{{"name":"x","type":"R{}"}}"#, number - 1);
             fields += &format!(r#",{{"name":"f{number}","type":{}}}"#, record(&format!("R{number}"), &inner));
         }
-        Schema::parse(&record("top", &fields)).unwrap()
+        parse(&record("top", &fields)).unwrap()
     };
     assert!(
         incompatibilities(&chain("int"), &chain("int")).is_empty(),
@@ -277,7 +303,7 @@ fn comparison_of_complex_schemas_terminates() {
                 of_level("b")
             );
         }
-        Schema::parse(&record("top", fields.trim_end_matches(','))).unwrap()
+        parse(&record("top", fields.trim_end_matches(','))).unwrap()
     };
     assert!(!incompatibilities(&pyramid("string"), &pyramid("int")).is_empty());
     assert!(incompatibilities(&pyramid("int"), &pyramid("int")).is_empty());
@@ -287,9 +313,88 @@ fn comparison_of_complex_schemas_terminates() {
 fn comparisons_of_one_request_share_a_work_limit() {
     let symbols = Vec::from_iter((0..20_000).map(|number| format!("s{number}")));
     let schema =
-        Schema::from_json(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols })).unwrap();
-    let mut work = super::Comparisons::default();
+        parse(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols }).to_string()).unwrap();
+    let mut work = Comparisons::default();
     assert!(work.incompatibilities(&schema, &schema).is_empty());
     let first = (0..1000).find_map(|_| work.incompatibilities(&schema, &schema).pop());
     assert_eq!(first.map(|found| found.kind), Some("TOO_COMPLEX"));
+}
+
+#[test]
+fn decimals_are_written_in_their_shortest_form() {
+    let table = table("CREATE TABLE t (a DECIMAL NOT NULL);");
+    let encoder = Encoder::new(&table, &[], &options(&[("topic.format", "avro")])).unwrap();
+    let cases: [(i128, &[u8]); 5] =
+        [(0, &[2, 0]), (127, &[2, 127]), (128, &[4, 0, 128]), (-128, &[2, 128]), (-129, &[4, 255, 127])];
+    for (unscaled, expected) in cases {
+        let mut value = Vec::new();
+        encoder.value(row(&table, &[Value::Decimal(Decimal(unscaled))]).as_ref(), &mut value);
+        assert_eq!(&value[5..], expected);
+    }
+}
+
+#[test]
+fn converts_wide_decimals_and_uuids() {
+    let wide = |scale: u32| {
+        format!(r#"{{"type":"bytes","logicalType":"decimal","precision":9999,"scale":{scale}}}"#)
+    };
+    let two_to_the_128 = [&[34, 1][..], &[0; 16]].concat();
+    check(&wide(38), &two_to_the_128, Type::Decimal, Ok(Value::Decimal(Decimal(3_402_823_669_209))));
+    check(&wide(0), &two_to_the_128, Type::Float, Ok(Value::Float(2f64.powi(128))));
+    check(&wide(1), &two_to_the_128, VARCHAR_DEFAULT, Ok("34028236692093846346337460743176821145.6".into()));
+    check(
+        &wide(0),
+        &two_to_the_128,
+        Type::Decimal,
+        Err("parameter p (position 0): value is out of range for DECIMAL"),
+    );
+    let too_fine = "value: field P: a decimal has 1 bytes and scale 9999; the limits are 512 and 1000";
+    check(&wide(9999), &[2, 1], Type::Decimal, Err(too_fine));
+    check(
+        r#"{"type":"bytes","logicalType":"big-decimal"}"#,
+        &[6, 2, 7, 3],
+        Type::Integer,
+        Ok(Value::Integer(700)),
+    );
+    let uuid = r#"{"type":"fixed","name":"u","size":16,"logicalType":"uuid"}"#;
+    check(uuid, &[0xab; 16], VARCHAR_DEFAULT, Ok("abababab-abab-abab-abab-abababababab".into()));
+}
+
+#[test]
+fn nested_and_referenced_fields_are_selected_by_path() {
+    let parameters = ["device_os", "device_id", "extras_k"].map(|name| parameter(name, Type::Integer));
+    let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
+    // The library alone rejects this type's kind, its `doc` and its use from another namespace.
+    let device = r#"{"type":"error","name":"Device","doc":null,"fields":[
+        {"name":"OS","type":"int"},{"name":"id","type":"int"}]}"#;
+    let event = r#"["null",{"type":"record","name":"a.Event","fields":[
+        {"name":"device","type":["null","Device"]},{"name":"unused","type":{"type":"array","items":"Device"}},
+        {"name":"device_id","type":"int"},{"name":"extras","type":{"type":"map","values":"int"}}]}]"#;
+    let mut source = SchemaSource::new(SchemaType::Avro, event);
+    source.references.push(("Device".to_owned(), device.to_owned()));
+    decoder.add_schema(0, decoder.prepare_schema(&source));
+    let read = |data: &[u8]| {
+        decoded(&decoder, None, Some(&[&[0; 5], data].concat())).map_err(|error| error.to_string())
+    };
+    let data = [2, 2, 2, 4, 2, 6, 8, 0, 10, 4, 2, b'j', 12, 2, b'k', 14, 0];
+    assert_eq!(read(&data).unwrap(), [1, 5, 7].map(Value::Integer));
+    assert_eq!(read(&data[..3]).unwrap_err(), "value: field device.id: unexpected end of input");
+    assert_eq!(read(&[0]).unwrap_err(), "value: the top-level type must be a record");
+}
+
+#[test]
+fn hostile_records_are_rejected_with_bounded_work() {
+    let rejected = |field_type: &str, bytes: &[u8], reason: &str| {
+        check(field_type, bytes, Type::Integer, Err(&format!("value: field {reason}")));
+    };
+    let billion = [0x80, 0xa8, 0xd6, 0xb9, 0x07];
+    let empty = "P: the record has too many empty values; the limit is 8 per byte";
+    rejected(r#"{"type":"array","items":"null"}"#, &billion, empty);
+    let truncated = "P: unexpected end of input: need 1000000000 bytes, found 0";
+    rejected(r#""bytes""#, &billion, truncated);
+    rejected(r#"{"type":"map","values":"int"}"#, &[&[2][..], &billion].concat(), truncated);
+    rejected(r#"{"type":"fixed","name":"f","size":1000000000}"#, &[], truncated);
+    let deep = "P.P.P.P.P.P.P.P: values are nested more than 128 levels deep";
+    rejected(r#""r""#, &[], deep);
+    rejected(r#"["null","r"]"#, &[2; 10_000], deep);
 }

@@ -12,26 +12,28 @@
 //!
 //! A nullable column becomes a union of `null` and its type, with a default of null.
 
-use super::{
-    bytes::{put_bytes, put_decimal, put_long},
-    schema::is_valid_name,
-};
 use crate::{
     cells::{Cell, Cells, Column},
     error::FormatError,
+    framed::MAGIC,
     options::{AvroOptions, AvroTimestamp},
 };
+use apache_avro::{
+    Schema,
+    schema::{Name, NamesRef},
+    write_avro_datum_ref,
+};
+use serde::{Serialize, Serializer};
 use tollgate_schema::types::Type;
 
-/// The first byte of the Confluent wire format, which is followed by the schema ID.
-pub(super) const MAGIC: u8 = 0;
-
-pub(super) const MICROS_PER_MILLI: i64 = 1000;
+const MICROS_PER_MILLI: i64 = 1000;
 
 /// A record encoder for one schema.
 #[derive(Clone, Debug)]
 pub(crate) struct AvroWriter {
     schema: String,
+    /// The type of each column. A record is the concatenation of its fields.
+    field_types: Vec<Schema>,
     schema_id: u32,
     timestamp: AvroTimestamp,
 }
@@ -45,7 +47,8 @@ impl AvroWriter {
         options: &AvroOptions,
     ) -> Result<AvroWriter, FormatError> {
         let names = std::iter::once(name).chain(columns.iter().map(|column| column.name.as_str()));
-        if let Some(invalid) = names.into_iter().find(|name| !is_valid_name(name)) {
+        if let Some(invalid) = names.into_iter().find(|name| name.contains('.') || Name::new(*name).is_err())
+        {
             return Err(FormatError::Schema(format!("{invalid:?} is not a valid Avro name")));
         }
         let namespace =
@@ -53,7 +56,11 @@ impl AvroWriter {
         let fields: Vec<String> = columns.iter().map(|column| field(column, options.timestamp)).collect();
         let fields = fields.join(",");
         let schema = format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}");
-        Ok(AvroWriter { schema, schema_id: 0, timestamp: options.timestamp })
+        let field_types =
+            columns.iter().map(|column| Schema::parse_str(&field_type(column, options.timestamp)));
+        let field_types =
+            field_types.collect::<Result<_, _>>().map_err(|error| FormatError::Schema(error.to_string()))?;
+        Ok(AvroWriter { schema, field_types, schema_id: 0, timestamp: options.timestamp })
     }
 
     pub(crate) fn schema(&self) -> &str {
@@ -68,44 +75,59 @@ impl AvroWriter {
     pub(crate) fn record(&self, columns: &[Column], mut cells: Cells<'_>, out: &mut Vec<u8>) {
         out.push(MAGIC);
         out.extend_from_slice(&self.schema_id.to_be_bytes());
-        for column in columns {
-            let cell = cells.read(column);
-            // A nullable value starts with its union index, which is 0 for null.
-            match (column.nullable, cell) {
-                (true, Cell::Null) => {
-                    put_long(0, out);
-                    continue;
+        let names = NamesRef::default();
+        for (column, field_type) in columns.iter().zip(&self.field_types) {
+            let cell = match (cells.read(column), self.timestamp) {
+                (Cell::Timestamp(micros), AvroTimestamp::Milliseconds) => {
+                    Cell::Integer(micros.div_euclid(MICROS_PER_MILLI))
                 }
-                (true, _) => put_long(1, out),
-                (false, _) => {}
-            }
-            self.put(cell, out);
+                (cell, _) => cell,
+            };
+            let datum = Datum { cell, column_type: column.column_type, in_union: column.nullable };
+            let written = write_avro_datum_ref(field_type, &names, &datum, out);
+            debug_assert!(written.is_ok(), "a cell has the type of its column: {written:?}");
         }
     }
+}
 
-    fn put(&self, cell: Cell<'_>, out: &mut Vec<u8>) {
-        match cell {
-            // This cannot occur, because the caller handles NULL in nullable columns.
-            Cell::Null => {}
-            Cell::Integer(number) => put_long(number, out),
-            Cell::Float(number) => out.extend_from_slice(&number.to_le_bytes()),
-            Cell::Decimal(number) => put_decimal(number, out),
-            Cell::Text(bytes) | Cell::Binary(bytes) => put_bytes(bytes, out),
-            Cell::Timestamp(micros) => match self.timestamp {
-                AvroTimestamp::Microseconds => put_long(micros, out),
-                AvroTimestamp::Milliseconds => put_long(micros.div_euclid(MICROS_PER_MILLI), out),
-            },
+/// A cell in the form that the library serializes.
+struct Datum<'a> {
+    cell: Cell<'a>,
+    column_type: Type,
+    in_union: bool,
+}
+
+impl Serialize for Datum<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match (self.cell, self.column_type) {
+            (Cell::Null, _) => serializer.serialize_none(),
+            _ if self.in_union => serializer.serialize_some(&Datum { in_union: false, ..*self }),
+            (Cell::Integer(number), Type::TinyInt | Type::SmallInt | Type::Integer) => {
+                serializer.serialize_i32(number as i32)
+            }
+            (Cell::Integer(number) | Cell::Timestamp(number), _) => serializer.serialize_i64(number),
+            (Cell::Float(number), _) => serializer.serialize_f64(number),
+            (Cell::Decimal(number), _) => {
+                // Omit the leading bytes that only repeat the sign bit.
+                let sign_bits = number.0.leading_zeros().max(number.0.leading_ones());
+                serializer.serialize_bytes(&number.0.to_be_bytes()[(sign_bits as usize - 1) / 8..])
+            }
+            (Cell::Text(bytes), _) => {
+                serializer.serialize_str(str::from_utf8(bytes).map_err(serde::ser::Error::custom)?)
+            }
+            (Cell::Binary(bytes), _) => serializer.serialize_bytes(bytes),
         }
     }
 }
 
 fn field(column: &Column, timestamp: AvroTimestamp) -> String {
-    let name = &column.name;
+    let default = if column.nullable { ",\"default\":null" } else { "" };
+    format!("{{\"name\":\"{}\",\"type\":{}{default}}}", column.name, field_type(column, timestamp))
+}
+
+fn field_type(column: &Column, timestamp: AvroTimestamp) -> String {
     let avro_type = type_of(column.column_type, timestamp);
-    if column.nullable {
-        return format!("{{\"name\":\"{name}\",\"type\":[\"null\",{avro_type}],\"default\":null}}");
-    }
-    format!("{{\"name\":\"{name}\",\"type\":{avro_type}}}")
+    if column.nullable { format!("[\"null\",{avro_type}]") } else { avro_type.to_owned() }
 }
 
 fn type_of(column_type: Type, timestamp: AvroTimestamp) -> &'static str {

@@ -1,22 +1,27 @@
 //! Decodes a JSON object or array into procedure parameters.
+//!
+//! An unknown member of a plain object is an error, because it is probably misspelled. After a Confluent
+//! header, it is ignored, because the producer's schema may evolve. The schema itself is not needed.
 
 use crate::{
     decoder::Field,
     error::DecodeError,
-    parameter::{ParameterTarget, excerpt, quick_integer, utf8},
+    framed::split_header,
+    parameter::{NESTED_ARRAY, NESTED_OBJECT, ParameterTarget, excerpt, quick_integer, utf8},
+    selection::{Position, Selected, Selection},
 };
-use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
-use std::{borrow::Cow, cell::RefCell, fmt};
+use std::{borrow::Cow, fmt, sync::Arc};
 use tollgate_schema::{
     codec::ParamWriter,
     types::Type,
-    value::{Decimal, Value, number, timestamp::parse_iso8601},
+    value::{Decimal, Value, number},
 };
 
 /// A JSON message decoder.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct JsonReader;
+#[derive(Clone, Debug)]
+pub(crate) struct JsonReader(pub(crate) Arc<Selection>);
 
 impl JsonReader {
     /// Appends one parameter for each of `fields`. `key_field` is the parameter already read from the key.
@@ -28,28 +33,33 @@ impl JsonReader {
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
         let malformed = |reason: String| DecodeError::Malformed { reason };
-        let text = utf8(value).map_err(malformed)?;
-        let decode_error = RefCell::new(None);
-        let seed = Record { fields, key_field, decode_error: &decode_error };
-        let mut deserializer = serde_json::Deserializer::from_str(text);
-        let members = seed.deserialize(&mut deserializer).and_then(|members| {
-            deserializer.end()?;
-            Ok(members)
-        });
-        let members = members.map_err(|error| {
-            decode_error
+        let framed = split_header(value).map(|(_, data)| data);
+        let text = utf8(framed.unwrap_or(value)).map_err(malformed)?;
+        let mut record = Record {
+            fields,
+            key_field,
+            selection: &self.0,
+            ignores_unknown: framed.is_some(),
+            values: Selected::new(&self.0),
+            count: 0,
+            is_object: true,
+            error: None,
+        };
+        record.read(text, Position::ROOT).map_err(|error| {
+            record
+                .error
                 .take()
                 .unwrap_or_else(|| malformed(format!("expected a JSON object or array: {error}")))
         })?;
-        for (field, member) in fields.iter().zip(&members.values) {
-            match member {
-                Some(raw) => put(raw.get(), field.target, writer).map_err(|reason| field.error(reason))?,
-                None if members.is_object && field.target.is_optional() => {
+        for (index, field) in fields.iter().enumerate() {
+            match record.values.get(index).map_err(|_| field.duplicate())? {
+                Some(raw) => put(raw, field.target, writer).map_err(|reason| field.error(reason))?,
+                None if record.is_object && field.target.is_optional() => {
                     field.target.omitted(writer).map_err(|reason| field.error(reason))?;
                 }
                 None => {
                     let (name, position) = (field.name.clone(), field.position);
-                    return Err(DecodeError::Missing { name, position, got: members.count });
+                    return Err(DecodeError::Missing { name, position, got: record.count });
                 }
             }
         }
@@ -57,85 +67,90 @@ impl JsonReader {
     }
 }
 
-/// The members of an object or the elements of an array, in parameter order.
-struct Members<'a> {
-    values: Vec<Option<&'a RawValue>>,
+/// The state of matching one message's members or elements to parameters.
+struct Record<'a> {
+    fields: &'a [Field],
+    key_field: Option<&'a Field>,
+    selection: &'a Selection,
+    ignores_unknown: bool,
+    values: Selected<&'a str>,
+    /// The number of values found so far.
     count: usize,
     is_object: bool,
-}
-
-/// A visitor that matches JSON members to parameters.
-struct Record<'f> {
-    fields: &'f [Field],
-    key_field: Option<&'f Field>,
     /// The structured error, stored separately because serde errors can only carry a string.
-    decode_error: &'f RefCell<Option<DecodeError>>,
+    error: Option<DecodeError>,
 }
 
-impl Record<'_> {
-    fn fail<E: Error>(&self, error: DecodeError) -> E {
-        let text = error.to_string();
-        *self.decode_error.borrow_mut() = Some(error);
-        E::custom(text)
+impl<'a> Record<'a> {
+    fn read(&mut self, text: &'a str, parent: Position) -> serde_json::Result<()> {
+        let mut deserializer = serde_json::Deserializer::from_str(text);
+        deserializer.deserialize_any(Members { record: self, parent })?;
+        deserializer.end()
     }
 
-    fn position(&self, name: &str, likely: usize) -> Result<usize, DecodeError> {
-        // Try the next position first, since producers usually send fields in order.
-        if self.fields.get(likely).is_some_and(|field| field.name.eq_ignore_ascii_case(name)) {
-            return Ok(likely);
+    fn fail<E: Error>(&mut self, error: DecodeError) -> E {
+        E::custom(self.error.insert(error))
+    }
+
+    fn store(&mut self, slot: usize, depth: u32, value: &'a str) {
+        self.values.set(slot, depth, value);
+        self.count += 1;
+    }
+
+    fn member<E: Error>(&mut self, parent: Position, name: &str, value: &'a str) -> Result<(), E> {
+        let is_named = |field: &&Field| parent.depth == 0 && field.name.eq_ignore_ascii_case(name);
+        // Try the next parameter first, since producers usually send fields in order.
+        if self.fields.get(self.count).as_ref().is_some_and(is_named) {
+            self.store(self.count, 1, value);
+            return Ok(());
         }
-        if let Some(position) = self.fields.iter().position(|field| field.name.eq_ignore_ascii_case(name)) {
-            return Ok(position);
+        match self.selection.find(parent, name) {
+            Some(Position { slot: Some(slot), depth, .. }) => self.store(slot, depth, value),
+            // The length of the parameter names bounds the recursion.
+            Some(position) if value.starts_with('{') => self.read(value, position).map_err(E::custom)?,
+            Some(_) if value == "null" => {}
+            _ if self.ignores_unknown => {}
+            _ => {
+                let unknown = || DecodeError::UnknownName { name: excerpt(name.as_bytes()) };
+                let error = self.key_field.filter(is_named).map_or_else(unknown, Field::duplicate);
+                return Err(self.fail(error));
+            }
         }
-        match self.key_field.filter(|field| field.name.eq_ignore_ascii_case(name)) {
-            Some(field) => Err(DecodeError::Duplicate { name: field.name.clone(), position: field.position }),
-            None => Err(DecodeError::UnknownName { name: excerpt(name.as_bytes()) }),
-        }
+        Ok(())
     }
 }
 
-impl<'a> DeserializeSeed<'a> for Record<'_> {
-    type Value = Members<'a>;
-
-    fn deserialize<D: Deserializer<'a>>(self, deserializer: D) -> Result<Members<'a>, D::Error> {
-        deserializer.deserialize_any(self)
-    }
+/// The visitor for the message or for an object in it.
+struct Members<'r, 'a> {
+    record: &'r mut Record<'a>,
+    parent: Position,
 }
 
-impl<'a> Visitor<'a> for Record<'_> {
-    type Value = Members<'a>;
+impl<'a> Visitor<'a> for Members<'_, 'a> {
+    type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object or an array")
     }
 
-    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<Members<'a>, A::Error> {
-        let mut members = Members { values: vec![None; self.fields.len()], count: 0, is_object: true };
-        while let Some(Name(name)) = map.next_key()? {
-            let position = self.position(&name, members.count).map_err(|error| self.fail(error))?;
-            let value: &RawValue = map.next_value()?;
-            if members.values[position].replace(value).is_some() {
-                let field = &self.fields[position];
-                let (name, position) = (field.name.clone(), field.position);
-                return Err(self.fail(DecodeError::Duplicate { name, position }));
-            }
-            members.count += 1;
+    fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<(), A::Error> {
+        while let Some((Name(name), value)) = map.next_entry::<_, &RawValue>()? {
+            self.record.member(self.parent, &name, value.get())?;
         }
-        Ok(members)
+        Ok(())
     }
 
-    fn visit_seq<A: SeqAccess<'a>>(self, mut elements: A) -> Result<Members<'a>, A::Error> {
-        let mut members = Members { values: vec![None; self.fields.len()], count: 0, is_object: false };
+    fn visit_seq<A: SeqAccess<'a>>(self, mut elements: A) -> Result<(), A::Error> {
+        let record = self.record;
+        record.is_object = false;
         while let Some(value) = elements.next_element::<&RawValue>()? {
-            let Some(slot) = members.values.get_mut(members.count) else {
-                let (expected, last) = (self.fields.len(), self.fields.last());
-                let last = last.map_or_else(String::new, |field| field.name.clone());
-                return Err(self.fail(DecodeError::Extra { expected, last }));
-            };
-            *slot = Some(value);
-            members.count += 1;
+            if record.count == record.fields.len() {
+                let last = record.fields.last().map_or_else(String::new, |field| field.name.clone());
+                return Err(record.fail(DecodeError::Extra { expected: record.count, last }));
+            }
+            record.store(record.count, 1, value.get());
         }
-        Ok(members)
+        Ok(())
     }
 }
 
@@ -175,8 +190,8 @@ fn put(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Resu
             target.integer(i64::from(raw == "true"), writer)
         }
         Some(b't' | b'f') => Err(format!("cannot convert {raw} to {}", target.parameter_type)),
-        Some(b'{') => Err("nested objects are not supported".to_owned()),
-        Some(b'[') => Err("nested arrays are not supported".to_owned()),
+        Some(b'{') => Err(NESTED_OBJECT.to_owned()),
+        Some(b'[') => Err(NESTED_ARRAY.to_owned()),
         _ => put_number(raw, target, writer),
     }
 }
@@ -188,12 +203,7 @@ fn put_text(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) ->
     } else {
         inner.into()
     };
-    if target.parameter_type == Type::Timestamp
-        && let Some(micros) = parse_iso8601(text.trim())
-    {
-        return target.timestamp(micros, writer);
-    }
-    target.text(text.as_bytes(), writer)
+    target.string(&text, writer)
 }
 
 fn put_number(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {

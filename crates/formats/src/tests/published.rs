@@ -190,7 +190,8 @@ fn invalid_json_reports_errors() {
     check(r#"{"card_id":1,"amount":null,"station_id":3}"#, "parameter amount (position 1): must not be NULL");
     check(
         r#"{"card_id":1,"amount":{"cents":1},"station_id":3}"#,
-        "parameter amount (position 1): nested objects are not supported",
+        "parameter amount (position 1): the field has nested fields; select one with a parameter named \
+         <field>_<nested field>",
     );
     check(
         "7",
@@ -253,4 +254,17 @@ fn keys_and_tombstones() {
     check(&[], &[], None, Some(""), Ok(vec![]));
     check(&[], &json, None, Some("{}"), Ok(vec![]));
     check(&[], &[], None, Some("x"), err("value: expected no fields, found \"x\""));
+}
+
+#[test]
+fn nested_json_members_are_selected_by_path() {
+    let parameters = ["a_b_c", "a_d"].map(|name| parameter(name, Type::Integer));
+    let decoder = Decoder::new(&parameters, &options(&[("topic.format", "json")])).unwrap();
+    let read = |text: &str| decoded(&decoder, None, Some(text.as_bytes())).map_err(|error| error.to_string());
+    let expected = Ok(vec![Value::Integer(1), Value::Integer(2)]);
+    assert_eq!(read(r#"{"A":{"b":{"c":1},"d":9},"a_d":2}"#), expected);
+    assert!(read(r#"{"a":{"b_c":1},"a_b":{"c":1},"a_d":2}"#).unwrap_err().contains("more than once"));
+    let evolved = r#"{"a":{"b_c":1,"d":2,"e":[{}]}}"#;
+    assert_eq!(read(evolved).unwrap_err(), "value: unknown parameter \"e\"");
+    assert_eq!(read(&format!("\0\0\0\0\x07{evolved}")), expected);
 }

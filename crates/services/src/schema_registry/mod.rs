@@ -1,4 +1,4 @@
-//! The Avro schema registry. Readers look up schemas by ID, and writers register them.
+//! The schema registry. Readers look up schemas by ID, and writers register them.
 //!
 //! The configuration selects this node's built-in registry (`local`) or an `external` one. Both serve the
 //! same requests, so callers do not need to distinguish them.
@@ -7,13 +7,18 @@ pub mod core;
 mod external;
 pub(crate) mod local;
 
+use self::core::{Definition, Resolver};
 use external::External;
 use local::LocalRegistry;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use std::sync::Arc;
 use tollgate_config::schema_registry::SchemaRegistryConfig;
-use tollgate_formats::{Encoder, url};
+use tollgate_formats::{Encoder, schema::SchemaSource};
 use tollgate_node::calls::{CallError, router::CallRouter};
+
+/// The characters to percent-encode in a path segment.
+const PATH_SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// A handle to the configured schema registry, either built-in or external.
 pub struct Schemas(Source);
@@ -52,6 +57,9 @@ pub enum SchemasError {
     Status { status: u16, reason: String },
     #[error("the schema registry's stored changes are corrupt: {0}")]
     Corrupt(String),
+    /// A schema reference that cannot be resolved.
+    #[error("{0}")]
+    Reference(String),
 }
 
 impl Schemas {
@@ -86,17 +94,24 @@ impl Schemas {
         }
     }
 
-    /// Returns the text of the schema with this ID, or `None` if it does not exist.
-    pub async fn text(&self, id: u32) -> Result<Option<String>, SchemasError> {
-        #[derive(Deserialize)]
-        struct Found {
-            schema: String,
+    /// Returns the schema with this ID and all that it references, or `None` if it does not exist.
+    pub async fn source(&self, id: u32) -> Result<Option<SchemaSource>, SchemasError> {
+        let Some(root) = self.definition(format!("/schemas/ids/{id}"), "").await? else { return Ok(None) };
+        let mut resolver = Resolver::new(root);
+        while let Some(reference) = resolver.next_reference() {
+            let subject = utf8_percent_encode(&reference.subject, PATH_SEGMENT);
+            let path = format!("/subjects/{subject}/versions/{}", reference.version);
+            let found = self.definition(path, "deleted=true").await?;
+            resolver.provide(reference, found).map_err(SchemasError::Reference)?;
         }
-        let path = format!("/schemas/ids/{id}");
-        let request = Request { method: "GET".to_string(), path, query: String::new(), body: Vec::new() };
+        Ok(Some(resolver.finish()))
+    }
+
+    async fn definition(&self, path: String, query: &str) -> Result<Option<Definition>, SchemasError> {
+        let request = Request { method: "GET".to_string(), path, query: query.to_string(), body: Vec::new() };
         let response = self.handle(request).await?;
         match response.status {
-            200 => response.read::<Found>().map(|found| Some(found.schema)),
+            200 => response.read().map(Some),
             404 => Ok(None),
             _ => Err(response.to_error()),
         }
@@ -110,7 +125,7 @@ impl Schemas {
         }
         let request = Request {
             method: "POST".to_string(),
-            path: format!("/subjects/{}/versions", url::escape(subject)),
+            path: format!("/subjects/{}/versions", utf8_percent_encode(subject, PATH_SEGMENT)),
             query: String::new(),
             body: serde_json::json!({ "schema": text }).to_string().into_bytes(),
         };

@@ -1,13 +1,22 @@
 //! Schema registry changes and their stored form, which is one JSON object per change.
 
-use super::level::Level;
+use super::{Definition, level::Level, subject::Identity};
 
 /// A change to the registry's state.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(tag = "change", rename_all = "snake_case")]
 pub(crate) enum Change {
     /// Adds a version to a subject. The schema and its ID may be shared with other subjects.
-    Register { subject: String, version: u32, id: u32, schema: String },
+    Register {
+        subject: String,
+        version: u32,
+        id: u32,
+        #[serde(flatten)]
+        definition: Definition,
+        /// The identity of a Protobuf schema, which a build without Protobuf could not compute.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        identity: Option<Identity>,
+    },
     /// Soft-deletes or permanently deletes a version.
     DeleteVersion { subject: String, version: u32, permanent: bool },
     /// Soft-deletes or permanently deletes all versions of a subject.

@@ -1,6 +1,6 @@
 //! Compatibility levels, which constrain how a subject's schema may evolve.
 
-use tollgate_formats::avro::{Comparisons, Incompatibility, Schema};
+use tollgate_formats::schema::{Comparisons, Incompatibility, Schema};
 
 /// A compatibility level. The transitive variants check all earlier versions instead of only the latest.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -1,4 +1,4 @@
-//! The state machine of a Confluent-compatible Avro schema registry. It performs no I/O or authorization.
+//! The state machine of a Confluent-compatible schema registry. It performs no I/O or authorization.
 //!
 //! `Registry::decide` returns the response to a request and an optional change. The caller persists that
 //! change and calls `Registry::apply` before responding. If a concurrent change was persisted first, the
@@ -7,11 +7,12 @@
 //! `subject` holds the state, `change` its transitions, and `level` the compatibility rules. `routes`
 //! dispatches requests to `read`, `write` and `settings`.
 //!
-//! Schema references, JSON Schema, Protobuf, contexts and modes other than READWRITE are not supported.
+//! Contexts and modes other than READWRITE are not supported.
 
 mod change;
 mod level;
 mod read;
+mod references;
 mod request;
 mod response;
 mod routes;
@@ -28,4 +29,5 @@ mod tests;
 pub const CONTENT_TYPE: &str = "application/vnd.schemaregistry.v1+json";
 
 pub(crate) use change::Change;
+pub(crate) use references::{Definition, Resolver};
 pub(crate) use subject::Registry;

@@ -1,15 +1,18 @@
 //! Read-only registry requests: listing and fetching subjects, versions and schemas.
 
 use super::{
+    Definition,
     request::Query,
     response::{Outcome, Rejection, respond},
     subject::{Registry, StoredSchema, Subject, Version},
 };
+use base64::{Engine as _, prelude::BASE64_STANDARD};
 use serde_json::{Value as Json, json};
+use tollgate_formats::schema::SchemaType;
 
 /// Memory limit for a schema listing. A schema is stored once, but listed for every version that uses it.
 const LIST_BYTES_MAX: usize = 32 << 20;
-/// Estimated size of a list entry, excluding its schema.
+/// Estimated size of a list entry without its schema, and of a reference.
 const ENTRY_BYTES: usize = 1 << 10;
 
 impl Registry {
@@ -29,12 +32,12 @@ impl Registry {
 
     pub(super) fn version(&self, name: &str, version: &str, query: Query<'_>) -> Outcome {
         let (number, version) = self.find_version(name, version, query.flag("deleted"))?;
-        respond(self.entry(name, number, version))
+        respond(self.entry(name, number, version, query)?)
     }
 
     pub(super) fn version_text(&self, name: &str, version: &str, query: Query<'_>) -> Outcome {
         let (_, version) = self.find_version(name, version, query.flag("deleted"))?;
-        self.text_of(version.id, &version.id.to_string())
+        respond(self.formatted(self.definition(version), query)?.text.into())
     }
 
     pub(super) fn list_schemas(&self, query: Query<'_>) -> Outcome {
@@ -45,31 +48,38 @@ impl Registry {
             let shown: Vec<(u32, Version)> = subject.visible(deleted).collect();
             let first = if latest { shown.len().saturating_sub(1) } else { 0 };
             for (number, version) in &shown[first..] {
-                bytes += ENTRY_BYTES + self.schema(version.id).map_or(0, str::len);
+                let definition = self.definition(*version);
+                bytes += ENTRY_BYTES * (1 + definition.references.len()) + definition.text.len();
                 if bytes > LIST_BYTES_MAX {
                     return Err(Rejection::NotPermitted(format!(
                         "the list exceeds {LIST_BYTES_MAX} bytes; narrow it with subjectPrefix or latestOnly"
                     )));
                 }
-                list.push(self.entry(name, *number, *version));
+                list.push(self.entry(name, *number, *version, Query(""))?);
             }
         }
         respond(Json::Array(list))
     }
 
-    pub(super) fn schema_of_id(&self, id: &str) -> Outcome {
-        respond(json!({ "schema": self.stored(id)?.1.text }))
-    }
-
-    pub(super) fn text_of_id(&self, id: &str) -> Outcome {
-        let (number, _) = self.stored(id)?;
-        self.text_of(number, id)
+    pub(super) fn schema_of_id(&self, id: &str, query: Query<'_>) -> Outcome {
+        respond(json!(self.formatted(&self.stored(id)?.1.definition, query)?))
     }
 
     /// Returns the schema as the response body itself, rather than as a JSON string field.
-    fn text_of(&self, id: u32, id_text: &str) -> Outcome {
-        let stored = self.schemas.get(&id).ok_or_else(|| Rejection::NoSchemaId(id_text.to_owned()))?;
-        respond(serde_json::from_str(&stored.text).expect("stored schemas are valid JSON"))
+    pub(super) fn text_of_id(&self, id: &str, query: Query<'_>) -> Outcome {
+        respond(self.formatted(&self.stored(id)?.1.definition, query)?.text.into())
+    }
+
+    /// Applies `format=serialized`, which requests a Protobuf schema as a base64-encoded file descriptor.
+    fn formatted(&self, definition: &Definition, query: Query<'_>) -> Result<Definition, Rejection> {
+        let mut formatted = definition.clone();
+        if definition.schema_type == SchemaType::Protobuf
+            && query.text("format").as_deref() == Some("serialized")
+        {
+            let descriptor = self.source(definition).and_then(|source| source.file_descriptor());
+            formatted.text = BASE64_STANDARD.encode(descriptor.map_err(Rejection::InvalidSchema)?);
+        }
+        Ok(formatted)
     }
 
     pub(super) fn subjects_of_id(&self, id: &str, query: Query<'_>) -> Outcome {
@@ -100,9 +110,23 @@ impl Registry {
     }
 
     /// Returns the JSON representation of a version.
-    pub(super) fn entry(&self, subject: &str, number: u32, version: Version) -> Json {
-        let text = self.schema(version.id).unwrap_or_default();
-        json!({ "subject": subject, "version": number, "id": version.id, "schema": text })
+    pub(super) fn entry(
+        &self,
+        subject: &str,
+        number: u32,
+        version: Version,
+        query: Query<'_>,
+    ) -> Result<Json, Rejection> {
+        #[derive(serde::Serialize)]
+        struct Entry<'a> {
+            subject: &'a str,
+            version: u32,
+            id: u32,
+            #[serde(flatten)]
+            definition: Definition,
+        }
+        let definition = self.formatted(self.definition(version), query)?;
+        Ok(json!(Entry { subject, version: number, id: version.id, definition }))
     }
 
     pub(super) fn find_subject(&self, name: &str, deleted: bool) -> Result<&Subject, Rejection> {

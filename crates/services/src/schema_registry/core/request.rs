@@ -1,16 +1,16 @@
 //! Parsing of a registry request's path, query string and body.
 
 use super::response::Rejection;
+use percent_encoding::percent_decode_str;
 use serde::de::DeserializeOwned;
-use tollgate_formats::url;
 
 /// Maximum number of path segments.
 const SEGMENTS_MAX: usize = 6;
 /// Maximum length of a subject name.
 const SUBJECT_BYTES_MAX: usize = 249;
 
-/// Splits a path into percent-decoded segments. Returns `None` if there are too many or the encoding is
-/// invalid.
+/// Splits a path into percent-decoded segments. Returns `None` if there are too many or one is not
+/// UTF-8.
 pub(super) fn segments(path: &str) -> Option<Vec<String>> {
     let path = path.trim_matches('/');
     if path.is_empty() {
@@ -19,7 +19,9 @@ pub(super) fn segments(path: &str) -> Option<Vec<String>> {
     if path.split('/').count() > SEGMENTS_MAX {
         return None;
     }
-    path.split('/').map(|segment| url::unescape(segment, false)).collect()
+    path.split('/')
+        .map(|segment| Some(percent_decode_str(segment).decode_utf8().ok()?.into_owned()))
+        .collect()
 }
 
 /// A raw query string.
@@ -28,8 +30,8 @@ pub(super) struct Query<'a>(pub(super) &'a str);
 
 impl Query<'_> {
     pub(super) fn text(self, name: &str) -> Option<String> {
-        let pairs = self.0.split('&').map(|pair| pair.split_once('=').unwrap_or((pair, "")));
-        pairs.into_iter().find(|(known, _)| *known == name).and_then(|(_, value)| url::unescape(value, true))
+        let mut pairs = form_urlencoded::parse(self.0.as_bytes());
+        pairs.find(|(known, _)| known == name).map(|(_, value)| value.into_owned())
     }
 
     pub(super) fn flag(self, name: &str) -> bool {

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 pub(crate) struct Response {
     /// The HTTP status code.
     pub status: u16,
-    /// The JSON body.
+    /// The body, which is JSON unless it is the text of a Protobuf schema.
     pub body: String,
     /// A change to persist and apply before the response is sent.
     pub change: Option<Change>,
@@ -64,6 +64,8 @@ pub(super) enum Rejection {
     NotPermitted(String),
     #[error("The specified subject '{0}' is not a valid.")]
     InvalidSubject(String),
+    #[error("One or more references exist to the schema {{subject={0},version={1}}}.")]
+    Referenced(String, u32),
 }
 
 impl Rejection {
@@ -88,12 +90,13 @@ impl Rejection {
             Rejection::InvalidLevel => 42203,
             Rejection::InvalidMode => 42204,
             Rejection::NotPermitted(_) => 42205,
+            Rejection::Referenced(..) => 42206,
             Rejection::InvalidSubject(_) => 42208,
         }
     }
 }
 
-/// The result of a request handler: the response body and an optional change.
+/// The result of a request handler: the response body and an optional change. A string is sent verbatim.
 pub(super) type Outcome = Result<(Json, Option<Change>), Rejection>;
 
 /// Returns a successful outcome without a state change.
@@ -104,6 +107,7 @@ pub(super) fn respond(body: Json) -> Outcome {
 impl From<Outcome> for Response {
     fn from(outcome: Outcome) -> Response {
         match outcome {
+            Ok((Json::String(body), change)) => Response { status: 200, body, change },
             Ok((body, change)) => Response { status: 200, body: body.to_string(), change },
             Err(rejection) => {
                 let code = rejection.code();

@@ -6,6 +6,7 @@ use super::{
     subject::Registry,
 };
 use serde_json::json;
+use tollgate_formats::schema::SchemaType;
 
 impl Registry {
     /// Returns the response to a request and the change it requires, without applying that change. `path` is
@@ -64,9 +65,15 @@ impl Registry {
         }
         match segments {
             [] => self.list_schemas(query),
-            ["types"] => respond(json!(["AVRO"])),
-            ["ids", id] => self.schema_of_id(id),
-            ["ids", id, "schema"] => self.text_of_id(id),
+            ["types"] => respond(
+                SchemaType::ALL
+                    .iter()
+                    .filter(|it| it.check_available().is_ok())
+                    .map(|it| it.name())
+                    .collect(),
+            ),
+            ["ids", id] => self.schema_of_id(id, query),
+            ["ids", id, "schema"] => self.text_of_id(id, query),
             ["ids", id, "subjects"] => self.subjects_of_id(id, query),
             ["ids", id, "versions"] => self.versions_of_id(id, query),
             _ => Err(Rejection::NoSuchPath),
@@ -84,9 +91,9 @@ impl Registry {
             ([subject, "versions", version], "DELETE") => self.delete_one(subject, version, query),
             ([subject, "versions", version, "schema"], "GET") => self.version_text(subject, version, query),
             ([subject, "versions", version, "referencedby"], "GET") => {
-                self.version(subject, version, query)?;
-                // Schemas do not refer to each other.
-                respond(json!([]))
+                let (number, _) = self.find_version(subject, version, query.flag("deleted"))?;
+                let referrers = self.referrers(subject, false).filter(|referrer| referrer.target == number);
+                respond(json!(std::collections::BTreeSet::from_iter(referrers.map(|referrer| referrer.id))))
             }
             (
                 []

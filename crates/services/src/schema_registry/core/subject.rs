@@ -3,14 +3,14 @@
 use super::{
     change::{Change, ChangeError},
     level::Level,
+    references::{Definition, Reference, Resolver},
 };
-use serde_json::Value as Json;
-use sha2::{Digest, Sha256};
+use ring::digest::{SHA256, digest};
 use std::{collections::BTreeMap, sync::Arc};
-use tollgate_formats::avro::{Schema, normalize_schema, schema::SchemaError};
+use tollgate_formats::schema::{Schema, SchemaSource};
 
-/// The SHA-256 digest of a schema's normalized JSON.
-pub(super) type Identity = [u8; 32];
+/// The SHA-256 digest of a schema's type, references and normalized form.
+pub(crate) type Identity = [u8; 32];
 
 /// All subjects, schemas and compatibility settings.
 #[derive(Clone, Debug, Default)]
@@ -40,24 +40,28 @@ pub(super) struct Version {
     pub(super) is_deleted: bool,
 }
 
-/// A registered schema.
+/// A registered schema. It is parsed only for comparisons, so loading the registry does not depend on what
+/// this build's parsers accept.
 #[derive(Clone, Debug)]
 pub(super) struct StoredSchema {
-    pub(super) text: String,
-    pub(super) schema: Schema,
+    pub(super) definition: Definition,
     identity: Identity,
 }
 
-/// Parses a schema and computes its identity.
-pub(super) fn parse(
-    text: &str,
-    from_json: fn(&Json) -> Result<Schema, SchemaError>,
-) -> Result<(Schema, Identity), String> {
-    let json: Json = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let schema = from_json(&json).map_err(|error| error.to_string())?;
-    // Parsing has already normalized the order of object members.
-    let normalized = serde_json::to_vec(&normalize_schema(json)).expect("a JSON value always serializes");
-    Ok((schema, Sha256::digest(normalized).into()))
+/// A schema that references another.
+pub(super) struct Referrer<'r> {
+    pub(super) subject: &'r str,
+    pub(super) id: u32,
+    /// The referenced version.
+    pub(super) target: u32,
+}
+
+/// Computes the identity of a schema with these direct references.
+pub(super) fn identify(source: &SchemaSource, references: &[Reference]) -> Result<Identity, String> {
+    let mut bytes =
+        serde_json::to_vec(&(source.schema_type, references)).expect("references always serialize");
+    bytes.extend(source.normalized()?);
+    Ok(digest(&SHA256, &bytes).as_ref().try_into().expect("a SHA-256 hash has 32 bytes"))
 }
 
 impl Subject {
@@ -80,7 +84,37 @@ impl Registry {
 
     /// Returns the text of the schema with this ID.
     pub(crate) fn schema(&self, id: u32) -> Option<&str> {
-        self.schemas.get(&id).map(|stored| stored.text.as_str())
+        self.schemas.get(&id).map(|stored| stored.definition.text.as_str())
+    }
+
+    /// Returns a schema together with all that it references.
+    pub(super) fn source(&self, definition: &Definition) -> Result<SchemaSource, String> {
+        let mut resolver = Resolver::new(definition.clone());
+        while let Some(reference) = resolver.next_reference() {
+            let version = self.find_version(&reference.subject, &reference.version.to_string(), true).ok();
+            resolver.provide(reference, version.map(|(_, version)| self.definition(version).clone()))?;
+        }
+        Ok(resolver.finish())
+    }
+
+    pub(super) fn definition(&self, version: Version) -> &Definition {
+        &self.schemas[&version.id].definition
+    }
+
+    /// Returns the references to any version of the subject `target`.
+    pub(super) fn referrers<'r>(
+        &'r self,
+        target: &'r str,
+        with_deleted: bool,
+    ) -> impl Iterator<Item = Referrer<'r>> {
+        self.subjects.iter().flat_map(move |(name, subject)| {
+            subject.visible(with_deleted).flat_map(move |(_, version)| {
+                let references = self.definition(version).references.iter();
+                references.filter(move |reference| reference.subject == target).map(move |reference| {
+                    Referrer { subject: name, id: version.id, target: reference.version as u32 }
+                })
+            })
+        })
     }
 
     /// Returns whether `version` uses the schema with this identity.
@@ -91,8 +125,8 @@ impl Registry {
     /// Applies a change. The registry is unmodified if this fails.
     pub(crate) fn apply(&mut self, change: &Change) -> Result<(), ChangeError> {
         match change {
-            Change::Register { subject, version, id, schema } => {
-                self.register(subject, *version, *id, schema)?
+            Change::Register { subject, version, id, definition, identity } => {
+                self.register(subject, *version, *id, definition, *identity)?
             }
             Change::DeleteVersion { subject, version, permanent } => {
                 self.delete_version(subject, *version, *permanent)?;
@@ -118,12 +152,29 @@ impl Registry {
         Ok(())
     }
 
-    fn register(&mut self, subject: &str, version: u32, id: u32, text: &str) -> Result<(), ChangeError> {
+    fn register(
+        &mut self,
+        subject: &str,
+        version: u32,
+        id: u32,
+        definition: &Definition,
+        identity: Option<Identity>,
+    ) -> Result<(), ChangeError> {
         let invalid = |reason| ChangeError::Schema { subject: subject.to_owned(), id, reason };
-        let (schema, identity) = parse(text, Schema::from_stored_json).map_err(invalid)?;
+        let source = |definition: &Definition| SchemaSource::new(definition.schema_type, &definition.text);
+        let identity = identity
+            .map_or_else(|| identify(&source(definition), &definition.references), Ok)
+            .map_err(invalid)?;
+        let differs = |stored: &Definition| match (
+            Schema::parse(&source(stored)),
+            Schema::parse(&source(definition)),
+        ) {
+            (Ok(stored), Ok(new)) => !stored.has_same_avro_encoding(&new),
+            (stored, new) => stored.is_ok() || new.is_ok(),
+        };
         match self.schemas.get(&id) {
             // Older releases computed identities differently, so also compare the parsed schemas.
-            Some(stored) if stored.identity != identity && stored.schema != schema => {
+            Some(stored) if stored.identity != identity && differs(&stored.definition) => {
                 return Err(invalid("the ID belongs to another schema".to_owned()));
             }
             _ => {}
@@ -134,7 +185,7 @@ impl Registry {
         }
         self.schemas
             .entry(id)
-            .or_insert_with(|| Arc::new(StoredSchema { text: text.to_owned(), schema, identity }));
+            .or_insert_with(|| Arc::new(StoredSchema { definition: definition.clone(), identity }));
         self.ids.entry(identity).or_insert(id);
         self.last_id = self.last_id.max(id);
         let subject = self.subjects.entry(subject.to_owned()).or_default();

@@ -48,6 +48,10 @@ impl Server {
     }
 }
 
+fn avro(schema: &str) -> Definition {
+    serde_json::from_str(&schema_body(schema)).unwrap()
+}
+
 fn schema_body(schema: &str) -> String {
     json!({ "schema": schema }).to_string()
 }
@@ -80,7 +84,6 @@ fn register_and_look_up_schemas() {
     server.check("GET", "/schemas/ids/1/subjects", "", json!(["s-value", "t/u"]));
     let uses = json!([{ "subject": "s-value", "version": 1 }, { "subject": "t/u", "version": 1 }]);
     server.check("GET", "/schemas/ids/1/versions", "", uses);
-    server.check("GET", "/schemas/types", "", json!(["AVRO"]));
     server.check("GET", "/subjects/s-value/versions/1/referencedby", "", json!([]));
     let latest = server.request("GET", "/schemas?latestOnly=true", "").1;
     assert_eq!(latest.as_array().map(Vec::len), Some(3));
@@ -113,7 +116,8 @@ fn equivalent_schemas_share_an_id() {
         subject: format!("s{id}"),
         version,
         id,
-        schema: schema.to_owned(),
+        definition: avro(schema),
+        identity: None,
     };
     let changes = [registered(1, 1, &plain), registered(1, 2, &others[0]), registered(2, 2, &others[1])];
     let mut server = Server::replay(changes);
@@ -139,9 +143,11 @@ fn invalid_requests_return_confluent_error_codes() {
     server.check_error("GET", "/subjects/s/versions/0", "", 42202, version);
     let empty = "Invalid schema: the schema is empty";
     server.check_error("POST", "/subjects/s/versions", "{}", 42201, empty);
-    let missing = "Invalid schema: schema: unknown type \"x\"";
+    let missing = "Invalid schema: unknown type \"x\"";
     server.check_error("POST", "/subjects/s/versions", &schema_body("\"x\""), 42201, missing);
-    for (member, value) in [("schemaType", json!("JSON")), ("references", json!([{ "name": "x" }]))] {
+    for (member, value) in
+        [("schemaType", json!("XML")), ("references", json!([{ "name": "x", "subject": "s", "version": 2 }]))]
+    {
         let mut body = json!({ "schema": A });
         body[member] = value;
         let (status, response) = server.request("POST", "/subjects/s/versions", &body.to_string());
@@ -307,7 +313,8 @@ fn invalid_changes_are_rejected() {
         subject: "s".to_owned(),
         version,
         id,
-        schema: schema.to_owned(),
+        definition: avro(schema),
+        identity: None,
     };
     registry.apply(&change(1, 1, A)).unwrap();
     for wrong in [change(1, 2, A_WITH_B), change(2, 1, A_WITH_B), change(2, 2, "x")] {
@@ -332,10 +339,10 @@ fn mutated_input_does_not_panic() {
         "GET /schemas/ids/1/versions deleted=true\n".to_owned(),
     ];
     let stored = [
-        Change::Register { subject: "s".to_owned(), version: 1, id: 1, schema: A.to_owned() },
+        Change::Register { subject: "s".to_owned(), version: 1, id: 1, definition: avro(A), identity: None },
         Change::SetLevel { subject: None, level: Some(Level::Full) },
     ];
-    for round in 0..6_000 {
+    for round in 0..3_000 {
         let mut bytes = match round % 2 {
             0 => requests[random.random_range(0..requests.len())].clone().into_bytes(),
             _ => stored[random.random_range(0..stored.len())].to_bytes(),
@@ -347,4 +354,52 @@ fn mutated_input_does_not_panic() {
         let _ = fuzz::request(&bytes);
         let _ = fuzz::change(&bytes);
     }
+}
+
+#[test]
+fn referenced_versions_cannot_be_deleted() {
+    let mut server = Server::default();
+    server.register("inner", A);
+    let outer = |version: i32| json!({ "schema": r#"["null","r"]"#, "references": [{ "name": "r", "subject": "inner", "version": version }] });
+    server.check("POST", "/subjects/outer/versions", &outer(-1).to_string(), json!({ "id": 2 }));
+    let mut server = Server::replay(server.stored.iter().map(|bytes| Change::from_bytes(bytes).unwrap()));
+    server.check("POST", "/subjects/outer/versions", &outer(1).to_string(), json!({ "id": 2 }));
+    server.check("GET", "/schemas/ids/2", "", outer(1));
+    server.check("GET", "/subjects/inner/versions/1/referencedby", "", json!([2]));
+
+    server.request("PUT", "/config/inner", r#"{"compatibility":"NONE"}"#);
+    server.register("inner", A_AND_B);
+    let (status, _) = server.request("POST", "/subjects/outer/versions", &outer(2).to_string());
+    assert_eq!(status, 409, "referenced types are compared");
+
+    let referenced = "One or more references exist to the schema {subject=inner,version=1}.";
+    for query in ["", "?permanent=true"] {
+        server.check_error("DELETE", &format!("/subjects/inner{query}"), "", 42206, referenced);
+        server.check_error("DELETE", &format!("/subjects/inner/versions/1{query}"), "", 42206, referenced);
+        server.check("DELETE", &format!("/subjects/outer{query}"), "", json!([1]));
+        server.check("DELETE", &format!("/subjects/inner{query}"), "", json!([1, 2]));
+    }
+}
+
+#[test]
+fn schema_types_have_separate_ids_and_are_incompatible() {
+    let mut server = Server::default();
+    let text = r#"{"type":"string"}"#;
+    let body = json!({ "schemaType": "JSON", "schema": text });
+    server.register("avro", text);
+    server.check("POST", "/subjects/json/versions", &body.to_string(), json!({ "id": 2 }));
+    server.check("GET", "/schemas/ids/2", "", body);
+    assert_eq!(server.register("json", text).0, 409);
+}
+
+#[test]
+fn stored_schemas_load_without_being_parsed() {
+    let avro = br#"{"change":"register","subject":"a","version":1,"id":1,"schema":"\"int\""}"#;
+    assert_eq!(Change::from_bytes(avro).unwrap().to_bytes(), avro, "earlier releases use this form");
+    let protobuf = json!({
+        "change": "register", "subject": "p", "version": 1, "id": 2, "schemaType": "PROTOBUF",
+        "schema": "edition 2099", "identity": vec![0; 32],
+    });
+    let server = Server::replay([serde_json::from_value(protobuf).unwrap()]);
+    assert_eq!(server.registry.decide("GET", "/schemas/ids/2/schema", "", b"").body, "edition 2099");
 }

@@ -3,16 +3,18 @@
 use super::{
     change::Change,
     level::Level,
+    references::{Definition, REFERENCES_MAX, Reference},
     request::{Query, body, check_subject},
     response::{Outcome, Rejection, respond},
-    subject::{Identity, Registry, Version, parse},
+    subject::{Identity, Registry, Version, identify},
 };
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
-use tollgate_formats::avro::{Comparisons, Incompatibility, Schema};
+use tollgate_formats::schema::{Comparisons, Incompatibility, Schema, SchemaType};
 
 /// Maximum size of a schema. It fits in a column value even if every byte is escaped.
 const SCHEMA_BYTES_MAX: usize = 1 << 18;
+const REFERENCE_NAME_BYTES_MAX: usize = 512;
 const SUBJECTS_MAX: usize = 10_000;
 /// Maximum number of versions per subject, including soft-deleted ones.
 const VERSIONS_MAX: usize = 1_000;
@@ -26,47 +28,19 @@ struct SchemaBody {
     schema: Option<String>,
     #[serde(rename = "schemaType")]
     schema_type: Option<String>,
-    references: Option<Vec<Json>>,
+    references: Option<Vec<Reference>>,
     id: Option<i64>,
 }
 
 /// A validated schema from a request.
 struct NewSchema {
-    text: String,
+    definition: Definition,
     schema: Schema,
     identity: Identity,
 }
 
-fn parse_schema_body(bytes: &[u8]) -> Result<NewSchema, Rejection> {
-    let request: SchemaBody = body(bytes)?;
-    let invalid = |reason: String| Rejection::InvalidSchema(reason);
-    if let Some(other) = request.schema_type.filter(|name| !name.eq_ignore_ascii_case("AVRO")) {
-        return Err(invalid(format!("schemas of type {} are not supported, only AVRO", truncate(&other))));
-    }
-    if request.references.is_some_and(|list| !list.is_empty()) {
-        return Err(invalid("references to other schemas are not supported".to_owned()));
-    }
-    if request.id.is_some_and(|id| id > 0) {
-        return Err(Rejection::NotPermitted(
-            "schema IDs are assigned by the registry; IMPORT mode is not supported".to_owned(),
-        ));
-    }
-    let text = request
-        .schema
-        .filter(|text| !text.is_empty())
-        .ok_or_else(|| invalid("the schema is empty".to_owned()))?;
-    if text.len() > SCHEMA_BYTES_MAX {
-        return Err(invalid(format!(
-            "the schema is too large ({} bytes); the limit is {SCHEMA_BYTES_MAX}",
-            text.len()
-        )));
-    }
-    let (schema, identity) = parse(&text, Schema::from_json).map_err(|reason| invalid(truncate(&reason)))?;
-    Ok(NewSchema { text: compact(&text), schema, identity })
-}
-
-fn truncate(text: &str) -> String {
-    text.chars().take(200).collect()
+fn invalid(reason: String) -> Rejection {
+    Rejection::InvalidSchema(format!("{reason:.300}"))
 }
 
 /// Removes insignificant whitespace from JSON, preserving the order of members.
@@ -86,9 +60,64 @@ fn compact(text: &str) -> String {
 }
 
 impl Registry {
+    fn parse_schema_body(&self, bytes: &[u8]) -> Result<NewSchema, Rejection> {
+        let request: SchemaBody = body(bytes)?;
+        let type_name = request.schema_type.as_deref().unwrap_or("AVRO");
+        let schema_type =
+            SchemaType::ALL.into_iter().find(|known| known.name().eq_ignore_ascii_case(type_name));
+        let schema_type = schema_type.ok_or_else(|| {
+            invalid(format!("unknown schemaType {type_name:.40}; use AVRO, JSON or PROTOBUF"))
+        })?;
+        if request.id.is_some_and(|id| id > 0) {
+            return Err(Rejection::NotPermitted(
+                "schema IDs are assigned by the registry; IMPORT mode is not supported".to_owned(),
+            ));
+        }
+        let text = request
+            .schema
+            .filter(|text| !text.is_empty())
+            .ok_or_else(|| invalid("the schema is empty".to_owned()))?;
+        if text.len() > SCHEMA_BYTES_MAX {
+            return Err(invalid(format!(
+                "the schema is too large ({} bytes); the limit is {SCHEMA_BYTES_MAX}",
+                text.len()
+            )));
+        }
+        // Escaping would make these six times larger.
+        if text.chars().any(|c| c < ' ' && !c.is_ascii_whitespace()) {
+            return Err(invalid("the schema contains a control character".to_owned()));
+        }
+        let references = self.pin_references(request.references.unwrap_or_default()).map_err(invalid)?;
+        let mut definition = Definition { schema_type, references, text };
+        let source = self.source(&definition).map_err(invalid)?;
+        let schema = Schema::parse(&source).map_err(invalid)?;
+        schema.validate().map_err(invalid)?;
+        let identity = identify(&source, &definition.references).map_err(invalid)?;
+        if schema_type != SchemaType::Protobuf {
+            definition.text = compact(&definition.text);
+        }
+        Ok(NewSchema { definition, schema, identity })
+    }
+
+    /// Checks that the referenced versions exist, and replaces -1 with the number of the latest one.
+    fn pin_references(&self, mut references: Vec<Reference>) -> Result<Vec<Reference>, String> {
+        if references.len() > REFERENCES_MAX
+            || references.iter().any(|reference| reference.name.len() > REFERENCE_NAME_BYTES_MAX)
+        {
+            return Err(format!(
+                "the limit is {REFERENCES_MAX} references, with {REFERENCE_NAME_BYTES_MAX} bytes per name"
+            ));
+        }
+        for reference in &mut references {
+            let found = self.find_version(&reference.subject, &reference.version.to_string(), false);
+            reference.version = found.map_err(|_| reference.not_found())?.0.into();
+        }
+        Ok(references)
+    }
+
     pub(super) fn register_schema(&self, name: &str, bytes: &[u8]) -> Outcome {
         check_subject(name)?;
-        let new = parse_schema_body(bytes)?;
+        let new = self.parse_schema_body(bytes)?;
         let known_id = self.ids.get(&new.identity).copied();
         let subject = self.subjects.get(name);
         let live: Vec<(u32, Version)> = subject.into_iter().flat_map(|subject| subject.live()).collect();
@@ -104,35 +133,37 @@ impl Registry {
             )));
         }
         let level = self.level_of(name);
-        if let Some((version, found)) = self.conflicts(level, &new.schema, &live).into_iter().next_back() {
+        if let Some((version, found)) = self.conflict(level, &new.schema, &live) {
             return Err(Rejection::Incompatible(self.explain(name, level, version, &found)));
         }
         let id = known_id.unwrap_or(self.last_id.saturating_add(1));
         let version = subject.map_or(0, |subject| subject.last_version).saturating_add(1);
-        let change = Change::Register { subject: name.to_owned(), version, id, schema: new.text };
+        let identity = (new.definition.schema_type == SchemaType::Protobuf).then_some(new.identity);
+        let change =
+            Change::Register { subject: name.to_owned(), version, id, definition: new.definition, identity };
         Ok((json!({ "id": id }), Some(change)))
     }
 
-    /// Returns the earlier versions that are incompatible with `new`, and the reasons.
-    fn conflicts(
+    /// Returns the latest earlier version that is incompatible with `new`, and the reasons.
+    fn conflict(
         &self,
         level: Level,
         new: &Schema,
         earlier: &[(u32, Version)],
-    ) -> Vec<((u32, Version), Vec<Incompatibility>)> {
+    ) -> Option<((u32, Version), Vec<Incompatibility>)> {
         if level == Level::None {
-            return Vec::new();
+            return None;
         }
         let first = if level.is_transitive() { 0 } else { earlier.len().saturating_sub(1) };
         let mut comparisons = Comparisons::default();
-        let compare = |entry: &(u32, Version)| {
-            let found = self
-                .schemas
-                .get(&entry.1.id)
-                .map(|stored| level.compare(new, &stored.schema, &mut comparisons));
-            found.filter(|found| !found.is_empty()).map(|found| (*entry, found))
-        };
-        earlier[first..].iter().filter_map(compare).collect()
+        earlier[first..].iter().rev().find_map(|entry| {
+            let found = match self.source(self.definition(entry.1)).and_then(|source| Schema::parse(&source))
+            {
+                Ok(schema) => level.compare(new, &schema, &mut comparisons),
+                Err(reason) => vec![Incompatibility::new("INVALID_EARLIER_SCHEMA", reason)],
+            };
+            (!found.is_empty()).then_some((*entry, found))
+        })
     }
 
     fn explain(
@@ -156,27 +187,27 @@ impl Registry {
     pub(super) fn look_up(&self, name: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
         let deleted = query.flag("deleted");
         let subject = self.find_subject(name, deleted)?;
-        let new = parse_schema_body(bytes)?;
+        let new = self.parse_schema_body(bytes)?;
         let found = subject.visible(deleted).rfind(|(_, version)| self.has_schema(*version, &new.identity));
         let (number, version) = found.ok_or(Rejection::NoSchema)?;
-        respond(self.entry(name, number, version))
+        respond(self.entry(name, number, version, query)?)
     }
 
     /// Checks a schema's compatibility with one version.
     pub(super) fn check_one(&self, name: &str, version: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
-        let new = parse_schema_body(bytes)?;
+        let new = self.parse_schema_body(bytes)?;
         let earlier = self.find_version(name, version, false)?;
-        let found = self.conflicts(self.level_of(name), &new.schema, &[earlier]);
-        compatibility_response(&found, query)
+        let found = self.conflict(self.level_of(name), &new.schema, &[earlier]);
+        compatibility_response(found, query)
     }
 
     /// Checks a schema's compatibility with the versions that the subject's level requires. Any schema is
     /// compatible with an unknown subject.
     pub(super) fn check_all(&self, name: &str, query: Query<'_>, bytes: &[u8]) -> Outcome {
-        let new = parse_schema_body(bytes)?;
+        let new = self.parse_schema_body(bytes)?;
         let subject = self.subjects.get(name);
         let live: Vec<(u32, Version)> = subject.into_iter().flat_map(|subject| subject.live()).collect();
-        compatibility_response(&self.conflicts(self.level_of(name), &new.schema, &live), query)
+        compatibility_response(self.conflict(self.level_of(name), &new.schema, &live), query)
     }
 
     pub(super) fn delete_subject(&self, name: &str, query: Query<'_>) -> Outcome {
@@ -188,6 +219,10 @@ impl Registry {
         }
         if !permanent && !is_live {
             return Err(Rejection::SubjectSoftDeleted(name.to_owned()));
+        }
+        // A soft-deleted schema is still readable by ID, so it prevents permanent deletion.
+        if let Some(referrer) = self.referrers(name, permanent).find(|referrer| referrer.subject != name) {
+            return Err(Rejection::Referenced(name.to_owned(), referrer.target));
         }
         let numbers: Json = subject.visible(permanent).map(|(number, _)| json!(number)).collect();
         Ok((numbers, Some(Change::DeleteSubject { subject: name.to_owned(), permanent })))
@@ -204,15 +239,21 @@ impl Registry {
         if !permanent && found.is_deleted {
             return Err(Rejection::VersionSoftDeleted(name.to_owned(), number));
         }
+        if self.referrers(name, permanent).any(|referrer| referrer.target == number) {
+            return Err(Rejection::Referenced(name.to_owned(), number));
+        }
         let change = Change::DeleteVersion { subject: name.to_owned(), version: number, permanent };
         Ok((json!(number), Some(change)))
     }
 }
 
-fn compatibility_response(conflicts: &[((u32, Version), Vec<Incompatibility>)], query: Query<'_>) -> Outcome {
-    let mut body = json!({ "is_compatible": conflicts.is_empty() });
+fn compatibility_response(
+    conflict: Option<((u32, Version), Vec<Incompatibility>)>,
+    query: Query<'_>,
+) -> Outcome {
+    let mut body = json!({ "is_compatible": conflict.is_none() });
     if query.flag("verbose") {
-        let all = conflicts.iter().flat_map(|(_, found)| found).take(REASONS_MAX);
+        let all = conflict.iter().flat_map(|(_, found)| found).take(REASONS_MAX);
         body["messages"] = all.map(|found| json!(describe(found))).collect();
     }
     respond(body)

@@ -1,0 +1,97 @@
+//! Records in the Confluent wire format: a zero byte, a 4-byte schema ID and the data.
+
+use crate::{
+    DecodeError, avro,
+    item::Item,
+    protobuf,
+    schema::{Parsed, Schema, SchemaSource, SchemaType, contain_panic},
+    selection::{Selected, Selection},
+};
+use std::{collections::BTreeMap, fmt, sync::Arc};
+
+/// The first byte of the header.
+pub(crate) const MAGIC: u8 = 0;
+
+/// Returns the schema ID and the data of a message, or `None` if it has no Confluent header.
+pub fn split_header(message: &[u8]) -> Option<(u32, &[u8])> {
+    let [MAGIC, a, b, c, d, data @ ..] = message else { return None };
+    Some((u32::from_be_bytes([*a, *b, *c, *d]), data))
+}
+
+/// A producer's schema, prepared for one decoder.
+#[derive(Clone)]
+pub struct WriterSchema(Result<Reader, String>);
+
+#[derive(Clone)]
+enum Reader {
+    Avro(Arc<avro::Reader>),
+    Protobuf(Arc<protobuf::Reader>),
+}
+
+impl WriterSchema {
+    /// Returns a schema for which every record fails with `reason`.
+    pub fn invalid(reason: String) -> WriterSchema {
+        WriterSchema(Err(reason))
+    }
+}
+
+impl fmt::Debug for WriterSchema {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("WriterSchema").finish_non_exhaustive()
+    }
+}
+
+/// A decoder for the records of the writer schemas that have been added to it.
+#[derive(Clone, Debug)]
+pub(crate) struct FramedReader {
+    schema_type: SchemaType,
+    pub(crate) selection: Arc<Selection>,
+    pub(crate) schemas: BTreeMap<u32, WriterSchema>,
+}
+
+impl FramedReader {
+    pub(crate) fn new(schema_type: SchemaType, selection: Selection) -> FramedReader {
+        FramedReader { schema_type, selection: Arc::new(selection), schemas: BTreeMap::new() }
+    }
+
+    pub(crate) fn prepare(&self, source: &SchemaSource) -> WriterSchema {
+        let selection = self.selection.clone();
+        WriterSchema(Schema::parse(source).and_then(|schema| match (schema.parsed, self.schema_type) {
+            (Parsed::Avro(schema), SchemaType::Avro) => {
+                Ok(Reader::Avro(Arc::new(avro::Reader::new(schema, selection))))
+            }
+            (Parsed::Protobuf(schema), SchemaType::Protobuf) => {
+                Ok(Reader::Protobuf(Arc::new(protobuf::Reader::new(schema, selection))))
+            }
+            (_, expected) => Err(format!(
+                "its type is {}, but the topic's format is {}",
+                source.schema_type.name(),
+                expected.name()
+            )),
+        }))
+    }
+
+    pub(crate) fn read(&self, message: &[u8]) -> Result<Selected<Item>, DecodeError> {
+        let malformed = |reason| DecodeError::Malformed { reason };
+        let (id, data) = split_header(message).ok_or_else(|| {
+            malformed("missing Confluent header: expected a zero byte and a schema ID".to_owned())
+        })?;
+        let schema = self.schemas.get(&id).ok_or(DecodeError::UnknownSchema { id })?;
+        let read = || match &schema.0 {
+            Ok(Reader::Avro(reader)) => reader.read(data),
+            Ok(Reader::Protobuf(reader)) => reader.read(data),
+            Err(reason) => Err(format!("invalid writer schema {id}: {reason}")),
+        };
+        contain_panic(read).map_err(malformed)
+    }
+}
+
+/// Prefixes `reason` with the path of a field. `names` starts with the innermost name.
+pub(crate) fn field_error(names: &[String], reason: &str) -> String {
+    const NAMES_MAX: usize = 8;
+    if names.is_empty() {
+        return reason.to_owned();
+    }
+    let path = Vec::from_iter(names.iter().rev().take(NAMES_MAX).map(String::as_str)).join(".");
+    format!("field {path:.200}: {reason:.300}")
+}

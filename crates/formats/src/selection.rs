@@ -1,0 +1,114 @@
+//! Matches the fields of a nested record to the values that a consumer needs, identically in every format.
+//!
+//! A field is identified by its path: the names of the records, messages, objects and map entries that lead
+//! to it. A parameter name spells a path with underscores and in any case, so `device_os` selects
+//! `device.os`. If several fields match, the least nested one wins. A policy lists exact paths instead.
+
+/// The separator of exact paths. It cannot occur in UTF-8, and therefore not in a name.
+const PATH_SEPARATOR: u8 = 0xff;
+
+/// The wanted paths, as a trie. The cost of a lookup is bounded by their length, whatever the record holds.
+#[derive(Debug)]
+pub(crate) struct Selection {
+    nodes: Vec<Node>,
+    /// The slot of each wanted path. It is the index of the first equal path.
+    pub(crate) slots: Vec<usize>,
+    separator: u8,
+}
+
+#[derive(Debug, Default)]
+struct Node {
+    children: Vec<(u8, usize)>,
+    slot: Option<usize>,
+}
+
+/// A field that is selected or may contain selected fields.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Position {
+    node: usize,
+    pub(crate) depth: u32,
+    /// The slot for the field's value, if the field itself is selected.
+    pub(crate) slot: Option<usize>,
+}
+
+impl Position {
+    /// The record itself.
+    pub(crate) const ROOT: Position = Position { node: 0, depth: 0, slot: None };
+}
+
+impl Selection {
+    /// Selects the fields that match parameter names.
+    pub(crate) fn by_name<'a>(names: impl Iterator<Item = &'a str>) -> Selection {
+        Selection::new(names.map(|name| name.as_bytes().to_ascii_lowercase()), b'_')
+    }
+
+    /// Selects the fields at case-sensitive paths.
+    pub(crate) fn by_path<'a>(paths: impl Iterator<Item = &'a [String]>) -> Selection {
+        let key = |path: &[String]| Vec::from_iter(path.iter().map(String::as_bytes)).join(&PATH_SEPARATOR);
+        Selection::new(paths.map(key), PATH_SEPARATOR)
+    }
+
+    fn new(keys: impl Iterator<Item = Vec<u8>>, separator: u8) -> Selection {
+        let mut selection = Selection { nodes: vec![Node::default()], slots: Vec::new(), separator };
+        for (index, key) in keys.enumerate() {
+            let node = key.into_iter().fold(0, |node, byte| {
+                selection.child(node, byte).unwrap_or_else(|| {
+                    let child = selection.nodes.len();
+                    selection.nodes.push(Node::default());
+                    selection.nodes[node].children.push((byte, child));
+                    child
+                })
+            });
+            selection.slots.push(*selection.nodes[node].slot.get_or_insert(index));
+        }
+        selection
+    }
+
+    fn child(&self, node: usize, byte: u8) -> Option<usize> {
+        self.nodes[node].children.iter().find(|(known, _)| *known == byte).map(|(_, child)| *child)
+    }
+
+    /// Returns the position of the field `name` of `parent`, or `None` if the field is unused.
+    pub(crate) fn find(&self, parent: Position, name: &str) -> Option<Position> {
+        let start = if parent.depth == 0 { parent.node } else { self.child(parent.node, self.separator)? };
+        let fold = |byte: u8| if self.separator == PATH_SEPARATOR { byte } else { byte.to_ascii_lowercase() };
+        let node = name.bytes().try_fold(start, |node, byte| self.child(node, fold(byte)))?;
+        let slot = self.nodes[node].slot;
+        let is_used = slot.is_some() || self.child(node, self.separator).is_some();
+        is_used.then_some(Position { node, depth: parent.depth + 1, slot })
+    }
+}
+
+/// The selected values of one record.
+pub(crate) struct Selected<T>(Vec<Option<Match<T>>>);
+
+struct Match<T> {
+    value: T,
+    depth: u32,
+    is_ambiguous: bool,
+}
+
+/// The error for several equally nested fields that match one path.
+pub(crate) struct Ambiguous;
+
+impl<T> Selected<T> {
+    pub(crate) fn new(selection: &Selection) -> Selected<T> {
+        Selected(selection.slots.iter().map(|_| None).collect())
+    }
+
+    /// Stores the value of a field, unless a less nested field matches the same path.
+    pub(crate) fn set(&mut self, slot: usize, depth: u32, value: T) {
+        match &mut self.0[slot] {
+            Some(known) if known.depth <= depth => known.is_ambiguous |= known.depth == depth,
+            entry => *entry = Some(Match { value, depth, is_ambiguous: false }),
+        }
+    }
+
+    /// Returns the value in a slot, or `None` if the record lacks the field.
+    pub(crate) fn get(&self, slot: usize) -> Result<Option<&T>, Ambiguous> {
+        match &self.0[slot] {
+            Some(found) if found.is_ambiguous => Err(Ambiguous),
+            found => Ok(found.as_ref().map(|found| &found.value)),
+        }
+    }
+}
