@@ -67,6 +67,14 @@ tolerations: []
 topologySpreadConstraints: []
 priorityClassName: ""
 podAnnotations: {}
+podLabels: {}
+
+# The identity with which pods access object storage. See docs/operations/object-storage.md.
+serviceAccount:
+  create: true
+  # Defaults to the name of the StatefulSet, or to the namespace's default account if create is false.
+  name: ""
+  annotations: {}
 
 monitoring:
   # The ServiceMonitor and PrometheusRule require the Prometheus Operator.

@@ -23,7 +23,7 @@ pub struct BackupConfig {
     pub s3: S3Config,
 }
 
-/// Object store connection settings. Empty values fall back to the standard AWS environment variables.
+/// Settings for `s3://` locations. Empty values fall back to the standard AWS environment variables.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct S3Config {
@@ -36,17 +36,56 @@ pub struct S3Config {
     /// PEM file with the CA certificates used to verify the store.
     #[serde(deserialize_with = "units::path")]
     pub ca: PathBuf,
+    /// ID, ARN or alias of the KMS key that encrypts new objects.
+    pub kms_key_id: String,
 }
 
 /// The storage location for backups or data lake files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StorageLocation {
     Directory(PathBuf),
-    /// An S3 bucket. The prefix is empty or ends with `/`.
-    Bucket {
-        name: String,
-        prefix: String,
-    },
+    Bucket(BucketLocation),
+}
+
+/// A key prefix in a bucket, which Azure calls a container.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BucketLocation {
+    pub provider: StorageProvider,
+    pub name: String,
+    /// The literal prefix, without percent-encoding. It is empty or ends with `/`.
+    pub prefix: String,
+}
+
+/// An object storage API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StorageProvider {
+    S3,
+    Google,
+    Azure,
+}
+
+impl StorageProvider {
+    fn from_scheme(scheme: &str) -> Option<StorageProvider> {
+        let all = [StorageProvider::S3, StorageProvider::Google, StorageProvider::Azure];
+        all.into_iter().find(|provider| provider.scheme().eq_ignore_ascii_case(scheme))
+    }
+
+    fn scheme(self) -> &'static str {
+        match self {
+            StorageProvider::S3 => "s3",
+            StorageProvider::Google => "gs",
+            StorageProvider::Azure => "az",
+        }
+    }
+
+    /// Returns the product name.
+    pub fn name(self) -> &'static str {
+        match self {
+            StorageProvider::S3 => "Amazon S3",
+            StorageProvider::Google => "Google Cloud Storage",
+            StorageProvider::Azure => "Azure Blob Storage",
+        }
+    }
 }
 
 impl Default for BackupConfig {
@@ -81,26 +120,35 @@ impl FromStr for StorageLocation {
     type Err = String;
 
     fn from_str(text: &str) -> Result<StorageLocation, String> {
-        let rest = match text.split_once("://") {
-            None => return units::expand_home(text.into()).map(StorageLocation::Directory),
-            Some(("s3", rest)) => rest,
-            Some(_) => {
-                return Err("unsupported URL scheme; expected a directory or s3://BUCKET/PREFIX".to_string());
+        let (scheme, rest) = text.split_once(':').unwrap_or_default();
+        // A mistyped URL, such as `s3:/bucket`, must not silently become a local directory.
+        let resembles_url = text.contains("://") || (rest.starts_with('/') && !scheme.contains('/'));
+        let (provider, rest) = match (StorageProvider::from_scheme(scheme), rest.strip_prefix("//")) {
+            (Some(provider), Some(rest)) => (provider, rest),
+            (None, _) if !resembles_url => {
+                return units::expand_home(text.into()).map(StorageLocation::Directory);
+            }
+            _ => {
+                return Err("unsupported URL scheme; expected a directory, s3://BUCKET/PREFIX, \
+                            gs://BUCKET/PREFIX or az://CONTAINER/PREFIX"
+                    .to_string());
             }
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
-        if name.is_empty() || !name.bytes().all(is_allowed) {
-            return Err("invalid bucket name after s3://; use only letters, digits, '-', '_' and '.'".into());
+        if name.trim_matches('.').is_empty() || !name.bytes().all(is_allowed) {
+            return Err("invalid bucket name; use only letters, digits, '-', '_' and '.'".into());
         }
         let parts = prefix.split('/').filter(|part| !part.is_empty());
-        if parts.clone().any(|part| matches!(part, "." | "..")) {
-            return Err("an S3 prefix cannot contain the path segments '.' or '..'".to_string());
+        if parts.clone().any(|part| matches!(part, "." | "..") || part.bytes().any(|b| b.is_ascii_control()))
+        {
+            return Err("a prefix cannot contain control characters or the segments '.' and '..'".to_string());
         }
-        Ok(StorageLocation::Bucket {
-            name: name.to_string(),
-            prefix: parts.flat_map(|part| [part, "/"]).collect(),
-        })
+        if provider == StorageProvider::Azure && prefix.contains('?') {
+            return Err("the URL cannot have a query; put a SAS token in AZURE_STORAGE_SAS_TOKEN".to_string());
+        }
+        let prefix = parts.flat_map(|part| [part, "/"]).collect();
+        Ok(StorageLocation::Bucket(BucketLocation { provider, name: name.to_string(), prefix }))
     }
 }
 
@@ -108,10 +156,15 @@ impl fmt::Display for StorageLocation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             StorageLocation::Directory(path) => write!(f, "{}", path.display()),
-            StorageLocation::Bucket { name, prefix } => {
-                f.write_str(format!("s3://{name}/{prefix}").trim_end_matches('/'))
-            }
+            StorageLocation::Bucket(bucket) => write!(f, "{bucket}"),
         }
+    }
+}
+
+impl fmt::Display for BucketLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let BucketLocation { provider, name, prefix } = self;
+        f.write_str(format!("{}://{name}/{prefix}", provider.scheme()).trim_end_matches('/'))
     }
 }
 
@@ -121,16 +174,21 @@ mod tests {
 
     #[test]
     fn parses_storage_locations() {
-        let bucket = |prefix: &str| Ok(StorageLocation::Bucket { name: "b".into(), prefix: prefix.into() });
-        assert_eq!("s3://b".parse(), bucket(""));
-        assert_eq!("s3://b/gate".parse(), bucket("gate/"));
-        assert_eq!("s3://b//gate/one/".parse(), bucket("gate/one/"));
-        assert_eq!(
-            bucket("gate/").map(|location: StorageLocation| location.to_string()),
-            Ok::<_, String>("s3://b/gate".into())
-        );
-        assert_eq!("copies/gate".parse(), Ok(StorageLocation::Directory("copies/gate".into())));
-        for invalid in ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "gs://b"] {
+        for (text, provider, prefix, shown) in [
+            ("s3://b", StorageProvider::S3, "", "s3://b"),
+            ("S3://b//gate/a%20?/", StorageProvider::S3, "gate/a%20?/", "s3://b/gate/a%20?"),
+            ("gs://b/gate", StorageProvider::Google, "gate/", "gs://b/gate"),
+            ("az://b/gate/", StorageProvider::Azure, "gate/", "az://b/gate"),
+        ] {
+            let bucket = BucketLocation { provider, name: "b".into(), prefix: prefix.into() };
+            assert_eq!(bucket.to_string(), shown);
+            assert_eq!(text.parse(), Ok(StorageLocation::Bucket(bucket)));
+        }
+        for directory in ["copies/gate", "s3", "backup-12:00", "./s3:/b"] {
+            assert_eq!(directory.parse(), Ok(StorageLocation::Directory(directory.into())));
+        }
+        let buckets = ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "az://b/c?sig=secret"];
+        for invalid in buckets.into_iter().chain(["ftp://b", "s3:/b", "gs:b", "gcs:/b"]) {
             let error = invalid.parse::<StorageLocation>().unwrap_err();
             assert!(!error.contains("secret"), "{error}");
         }

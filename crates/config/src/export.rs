@@ -229,7 +229,7 @@ impl ExportConfig {
         anyhow::ensure!(
             !self.brokers.trim().is_empty(),
             "export {name}: brokers is empty; list the Kafka brokers, or set `to` to a directory or \
-             s3://BUCKET/PREFIX"
+             a bucket URL such as s3://BUCKET/PREFIX"
         );
         let parquet_only = [
             ("tables", !self.tables.is_empty()),

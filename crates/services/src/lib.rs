@@ -9,3 +9,4 @@ pub mod rules;
 pub mod schema_registry;
 pub mod sql;
 pub mod status;
+mod storage;

@@ -15,6 +15,11 @@
 {{- concat (list $name $qualified (print $qualified ".svc") (print $qualified ".svc." .Values.clusterDomain)) .Values.service.names | toJson -}}
 {{- end -}}
 
+{{- define "tollgate.serviceAccount" -}}
+{{- $account := .Values.serviceAccount | default dict -}}
+{{- $account.name | default (ternary "default" (include "tollgate.name" .) (not $account.create)) -}}
+{{- end }}
+
 {{- define "tollgate.usersSecret" -}}
 {{ .Values.users.secretName | default (print (include "tollgate.name" .) "-users") }}
 {{- end -}}

@@ -16,11 +16,19 @@ spec:
   template:
     metadata:
       labels: {{- include "tollgate.labels" . | nindent 8 }}
+        {{- range $key, $value := .Values.podLabels }}
+        {{ $key }}: {{ quote $value }}
+        {{- end }}
       annotations:
         # Nodes read their configuration only at startup, so a change must restart the pods.
         checksum/config: {{ include "tollgate.config" . | sha256sum | quote }}
+        {{- with (.Values.serviceAccount).annotations }}
+        # A cloud identity is injected when a pod is created.
+        checksum/identity: {{ toJson . | sha256sum | quote }}
+        {{- end }}
         {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
     spec:
+      serviceAccountName: {{ include "tollgate.serviceAccount" . | quote }}
       automountServiceAccountToken: false
       # Service links would add TOLLGATE_* environment variables, which could collide with those of the CLI.
       enableServiceLinks: false
@@ -86,7 +94,7 @@ spec:
           lifecycle:
             preStop:
               exec:
-                command: [tollgate, cluster, drain, "--http=127.0.0.1:8080", "--wait={{ .Values.drainSeconds }}s"]
+                command: [tollgate, cluster, drain, "--url=127.0.0.1:8080", "--wait={{ .Values.drainSeconds }}s"]
           {{- end }}
           resources:
             requests: { cpu: {{ quote .Values.cpu }}, memory: {{ int .Values.memoryMiB }}Mi }

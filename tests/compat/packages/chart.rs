@@ -314,10 +314,14 @@ fn options_render_and_unknown_option_is_rejected() {
         "extraEnv[0].name=RUST_LOG,extraEnv[0].value=debug,image.pullSecrets[0].name=pull,podAnnotations.a=b",
         "extraVolumes[0].name=x,extraVolumes[0].configMap.name=x,extraVolumeMounts[0].name=x",
         "extraVolumeMounts[0].mountPath=/x,service.names[0]=risk.example,priorityClassName=high",
+        "serviceAccount.name=backups,serviceAccount.annotations.role=r,podLabels.identity=true",
     ];
     let release = Release::render(&values);
     assert!(release.objects.iter().all(|item| item["kind"] != "Secret"));
     assert_eq!(release.object("PodDisruptionBudget", "risk-tollgate")["spec"]["maxUnavailable"], 1);
+    assert_eq!(release.object("ServiceAccount", "backups")["metadata"]["annotations"]["role"], "r");
+    assert_eq!(release.pod()["spec"]["serviceAccountName"], "backups");
+    assert_eq!(release.pod()["metadata"]["labels"]["identity"], "true");
     let endpoint = &release.object("ServiceMonitor", "risk-tollgate")["spec"]["endpoints"][0];
     assert_eq!(endpoint["basicAuth"]["password"]["name"], "own-users");
     let alerts = list(&release.object("PrometheusRule", "risk-tollgate")["spec"]["groups"][0]["rules"]);

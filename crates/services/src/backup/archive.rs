@@ -7,7 +7,7 @@ use super::{
     Progress,
     manifest::{Manifest, Piece, StoredFile, parse_piece_name},
     protocol,
-    target::{NotFound, Target, in_parallel},
+    target::{NotFound, Protected, Target, in_parallel},
 };
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
@@ -225,11 +225,12 @@ impl<'a> Archive<'a> {
     }
 
     /// Commits a backup by writing its manifest, then deletes expired backups and unreferenced pieces.
-    pub fn add(&mut self, backup: Manifest) -> Result<()> {
+    /// Returns the error of that cleanup, if any. It does not affect the new backup, and is expected in a
+    /// bucket with a retention policy.
+    pub fn add(&mut self, backup: Manifest) -> Result<Option<anyhow::Error>> {
         self.target.put(&backup.name(), backup.render().as_bytes())?;
         self.backups.push(backup);
-        self.expire()?;
-        self.remove_pieces(|_| true)
+        Ok(self.expire().and(self.remove_pieces(|_| true)).err())
     }
 
     /// Deletes the manifests outside the retention period, which is set by the newest backup.
@@ -244,10 +245,13 @@ impl<'a> Archive<'a> {
             // Keep the last backup before the cutoff, which covers the start of the retention period.
             _ => before_cutoff.saturating_sub(1),
         };
-        for old in self.backups.drain(..older_items) {
-            self.target.delete(&old.name())?;
-        }
-        Ok(())
+        // A manifest that cannot be deleted must continue to protect its pieces.
+        let mut deleted = 0;
+        let outcome = self.backups[..older_items]
+            .iter()
+            .try_for_each(|old| self.target.delete(&old.name()).map(|()| deleted += 1));
+        self.backups.drain(..deleted);
+        outcome
     }
 
     /// Deletes the unreferenced pieces of a file whose copy failed verification.
@@ -257,14 +261,24 @@ impl<'a> Archive<'a> {
 
     fn remove_pieces(&self, matches_file: impl Fn(&str) -> bool) -> Result<()> {
         let referenced = self.referenced_pieces();
-        for (name, _) in self.target.list("pieces")? {
-            if !referenced.contains(&name)
-                && parse_piece_name(&name).is_some_and(|(file, _, _)| matches_file(file))
-            {
-                self.target.delete(&name)?;
+        let pieces = self.target.list("pieces")?;
+        self.delete_pieces(pieces.iter().map(|(name, _)| name).filter(|name| {
+            !referenced.contains(*name)
+                && parse_piece_name(name).is_some_and(|(file, _, _)| matches_file(file))
+        }))
+    }
+
+    /// Deletes pieces and returns the last error. It continues past protected pieces, so that they do not
+    /// prevent the deletion of others.
+    pub(super) fn delete_pieces<'n>(&self, names: impl Iterator<Item = &'n String>) -> Result<()> {
+        let mut outcome = Ok(());
+        for name in names {
+            match self.target.delete(name) {
+                Err(error) if error.is::<Protected>() => outcome = Err(error),
+                deleted => deleted?,
             }
         }
-        Ok(())
+        outcome
     }
 
     /// Selects the files needed to restore to `until_us`, or to the end of the newest backup if it is `None`.

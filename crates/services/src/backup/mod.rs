@@ -7,7 +7,7 @@
 //!
 //! In reading order:
 //! - [`protocol`]: the messages between the backup command and the node. [`source`] is the node's side.
-//! - [`target`]: backup storage, either a directory or an [`s3`] bucket.
+//! - [`target`]: backup storage, either a directory or a bucket.
 //! - [`manifest`]: the file list of one backup. [`archive`]: all backups in a target.
 //! - [`save`] takes a backup for the command. With [`continuous`], the node takes one every few seconds.
 //! - `timeline`: the points in time to which a log can be restored.
@@ -19,7 +19,6 @@ pub mod manifest;
 pub mod offline;
 pub mod protocol;
 pub mod restore;
-pub mod s3;
 pub mod save;
 pub mod source;
 pub mod target;

@@ -11,7 +11,8 @@ use tollgate_cluster::log;
 pub const VERSION: u32 = 1;
 
 /// A description of the first `bytes` bytes of a log segment or snapshot.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[schema(as = BackupFileState)]
 pub struct FileState {
     /// The file name. No directory is needed because segment and snapshot names never collide.
     pub name: String,
@@ -28,7 +29,8 @@ impl FileState {
 }
 
 /// A backup request, which lists the data that the target already has.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[schema(as = BackupRequest)]
 #[serde(default, deny_unknown_fields)]
 pub struct Request {
     pub files: Vec<FileState>,

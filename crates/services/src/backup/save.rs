@@ -40,6 +40,8 @@ pub struct BackupSummary {
     pub oldest_us: i64,
     /// The missing or corrupt parts of the previous backup, and how each was handled.
     pub corrupt: Vec<String>,
+    /// The reason that expired data could not be deleted.
+    pub pruning_error: Option<String>,
 }
 
 /// Takes a backup. `send_request` sends the request to the node and returns the response body.
@@ -99,10 +101,10 @@ pub fn run(
     end.context("the node's response is incomplete; run the command again to resume")?;
     verify(&archive, &backup, &offer, progress)?;
     let (taken_us, bytes) = (backup.taken_us, backup.files.iter().map(StoredFile::bytes).sum());
-    archive.add(backup)?;
+    let pruning_error = archive.add(backup)?.map(|error| format!("{error:#}"));
     let (backups, oldest_us) = (archive.backups().len(), archive.backups()[0].taken_us);
     let corrupt = describe_repairs(&archive, &reusable.corrupt);
-    Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, corrupt })
+    Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, corrupt, pruning_error })
 }
 
 /// Describes how the new backup handled each corrupt piece.

@@ -1,7 +1,9 @@
 //! Backup storage. A target is a directory or an object store bucket that holds immutable, atomically written
 //! files.
 
-use super::s3::Bucket;
+pub use crate::storage::{NotFound, Protected, Retries, Target};
+
+use crate::storage;
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::{
@@ -13,44 +15,23 @@ use std::{
 use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 use tollgate_config::{S3Config, StorageLocation};
 
-/// The store's confirmation that a file does not exist. Other errors imply nothing about the file.
-#[derive(Debug, thiserror::Error)]
-#[error("the file is missing")]
-pub struct NotFound;
-
-/// A storage backend for backups. Names are ASCII strings of the form `directory/file`, and files are at most
-/// a few megabytes.
-pub trait Target: Sync {
-    /// Writes a file atomically and durably. Callers overwrite a file only if it is corrupt or has identical
-    /// content.
-    fn put(&self, name: &str, content: &[u8]) -> Result<()>;
-    /// Reads a file. The error wraps [`NotFound`] if the file does not exist.
-    fn get(&self, name: &str) -> Result<Bytes>;
-    /// Returns the names and sizes of the files in a directory, sorted by name.
-    fn list(&self, subdirectory: &str) -> Result<Vec<(String, u64)>>;
-    /// Deletes a file if it exists.
-    fn delete(&self, name: &str) -> Result<()>;
-    /// Returns the location for use in messages.
-    fn describe(&self) -> String;
-    /// Returns the preferred number of concurrent requests.
-    fn parallel_requests(&self) -> usize {
-        1
-    }
-}
-
 /// Opens a target for restoring.
 pub fn open_for_read(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
     match location {
         StorageLocation::Directory(path) => Ok(Box::new(Directory::open_for_read(path)?)),
-        StorageLocation::Bucket { name, prefix } => Ok(Box::new(Bucket::new(name, prefix, s3)?)),
+        StorageLocation::Bucket(bucket) => Ok(storage::open(bucket, s3, Retries::Command)?),
     }
 }
 
 /// Opens a target for writing backups.
-pub fn open_for_write(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {
+pub fn open_for_write(
+    location: &StorageLocation,
+    s3: &S3Config,
+    retries: Retries,
+) -> Result<Box<dyn Target>> {
     match location {
         StorageLocation::Directory(path) => Ok(Box::new(Directory::open_for_write(path)?)),
-        StorageLocation::Bucket { .. } => open_for_read(location, s3),
+        StorageLocation::Bucket(bucket) => Ok(storage::open(bucket, s3, retries)?),
     }
 }
 

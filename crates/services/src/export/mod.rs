@@ -43,6 +43,7 @@ use std::{
     time::Instant,
 };
 use tollgate_config::{
+    StorageLocation,
     export::{ExportConfig, ExportMode},
     replicated::ReplicatedConfig,
 };
@@ -52,7 +53,15 @@ use tollgate_registry::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
 use tollgate_sys::stop::StopSignal;
 
-pub use target::check_features;
+/// Rejects an export that requires a Cargo feature that this build lacks.
+pub fn check_features(export: &ExportConfig) -> Result<()> {
+    match &export.to {
+        Some(StorageLocation::Bucket(location)) => {
+            crate::storage::check_features(location).with_context(|| format!("export {}", export.name))
+        }
+        _ => target::check_features(export),
+    }
+}
 
 /// Validates the exports against the schema and librdkafka's configuration rules.
 ///
@@ -166,7 +175,7 @@ impl Exports {
     fn spawn(
         &mut self,
         stats: Vec<Arc<PartitionExportStats>>,
-        work: impl FnOnce(&StopSignal) + Send + 'static,
+        work: impl FnOnce(&Arc<StopSignal>) + Send + 'static,
     ) -> Result<()> {
         let stop = self.stop.clone();
         let guarded = move || {

@@ -46,8 +46,9 @@ struct Health {
 }
 
 /// The files that a Parquet export has written since this node started.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct LakeFiles {
+    #[schema(required = false)]
     pub files: u64,
     /// The path of the latest file, relative to the export's destination.
     pub last_file: Option<String>,
@@ -55,7 +56,7 @@ pub struct LakeFiles {
 }
 
 /// The state of one partition's export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportState {
     /// The export is determining its starting position.
@@ -68,11 +69,12 @@ pub enum ExportState {
 }
 
 /// The current status of one partition's export.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct PartitionExportStatus {
     pub export: String,
     pub mode: &'static str,
     pub stream: String,
+    #[schema(value_type = u16)]
     pub partition: PartitionId,
     pub topic: String,
     pub state: ExportState,
@@ -90,6 +92,7 @@ pub struct PartitionExportStatus {
     pub lost_rows: u64,
     pub last_error: Option<String>,
     #[serde(flatten)]
+    #[schema(value_type = LakeFiles)]
     pub lake: Option<LakeFiles>,
 }
 

@@ -120,7 +120,7 @@ fn has_openssl() -> bool {
 }
 
 /// Rejects properties that require a Cargo feature that this build lacks.
-pub fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
+pub(super) fn check_features(export: &ExportConfig) -> anyhow::Result<()> {
     for (property, value) in &export.properties {
         let value = value.to_ascii_uppercase();
         let needs_openssl = match property.as_str() {

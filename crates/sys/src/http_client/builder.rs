@@ -27,9 +27,9 @@ impl Peer {
     pub(super) fn bypasses_proxy(self, url: &Url) -> bool {
         match self {
             Peer::Node => url.is_local(),
-            // A plain HTTP request to this machine must not go through a proxy, which would see its
-            // credentials.
-            Peer::Service => url.is_local() && !url.is_https,
+            // A plain HTTP request to this machine or its metadata service must not go through a proxy,
+            // which would see the credentials.
+            Peer::Service => (url.is_local() || url.is_metadata_service()) && !url.is_https,
         }
     }
 }
@@ -45,8 +45,13 @@ pub fn blocking_client(
     blocking::ClientBuilder::from(builder).timeout(timeout).build().map_err(io::Error::other)
 }
 
-/// Configures a client for the server at `url`. Without `tls`, it trusts the system's CA certificates.
-pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::Result<ClientBuilder> {
+/// Configures a client for the external service at `url`. Without `tls`, it trusts the system's CA
+/// certificates. The caller sets the request timeout and limits the response size.
+pub fn service_builder(url: &Url, tls: Option<&ClientConfig>) -> io::Result<ClientBuilder> {
+    builder(url, tls, Peer::Service)
+}
+
+fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::Result<ClientBuilder> {
     let tls: ClientConfig = tls.cloned().map_or_else(|| default_tls(url), Ok)?;
     let builder = ClientBuilder::new()
         .tls_backend_preconfigured(tls)
@@ -60,7 +65,7 @@ pub(super) fn builder(url: &Url, tls: Option<&ClientConfig>, peer: Peer) -> io::
 
 /// Builds a TLS configuration that trusts the system's CA certificates. Unlike reqwest's default
 /// configuration, it allows plain HTTP on a system without CA certificates.
-fn default_tls(url: &Url) -> io::Result<ClientConfig> {
+pub fn default_tls(url: &Url) -> io::Result<ClientConfig> {
     // Plain HTTP to a remote host may go through a proxy that uses TLS.
     let may_use_tls = url.is_https || !url.is_local();
     let roots = if may_use_tls { system_roots() } else { Arc::new(RootCertStore::empty()) };

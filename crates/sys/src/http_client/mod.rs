@@ -1,8 +1,9 @@
 //! Outgoing HTTP and HTTPS requests, built on reqwest.
 //!
-//! [`Client`] calls external services, such as object stores and identity providers, with a timeout and a
-//! response size limit. [`blocking_client`] serves the command-line tools. Errors never include headers or
-//! query strings, which may contain secrets.
+//! [`Client`] calls external services, such as identity providers, with a timeout and a response size limit.
+//! [`service_builder`] gives the same settings to libraries that send their own requests, and
+//! [`blocking_client`] serves the command-line tools. Errors never include headers or query strings, which
+//! may contain secrets.
 
 mod builder;
 mod url;
@@ -10,7 +11,7 @@ mod url;
 #[cfg(test)]
 mod tests;
 
-pub use builder::blocking_client;
+pub use builder::{blocking_client, default_tls, service_builder};
 pub use url::Url;
 
 use crate::tls::{self, TlsError};
@@ -109,25 +110,14 @@ impl Client {
         response.map_err(|_| RequestError(format!("no response within {} s", timeout.as_secs())))?
     }
 
-    /// Like [`Client::send`], for threads without a runtime.
-    pub fn send_blocking(&self, request: Request) -> Result<Response, RequestError> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.map_err(|error| RequestError(error.to_string()))?;
-        let response = runtime.block_on(self.send(request));
-        // Dropping the runtime would wait for a stalled DNS lookup.
-        runtime.shutdown_background();
-        response
-    }
-
     async fn exchange(&self, request: Request) -> Result<Response, RequestError> {
         let Request { method, url, headers, body, response_bytes_max, .. } = request;
-        let client = builder::builder(&url, self.tls.as_deref(), builder::Peer::Service);
+        let client = service_builder(&url, self.tls.as_deref());
         let client =
             client.map_err(|error| RequestError(error.to_string()))?.pool_max_idle_per_host(0).build()?;
         let target = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
         let verb = method.parse().map_err(|_| RequestError(format!("invalid HTTP method {method:?}")))?;
-        // S3 signatures cover the host as it was configured, before normalization.
-        let mut request = client.request(verb, target).header(header::HOST, url.authority());
+        let mut request = client.request(verb, target);
         // hyper omits the length of an empty body, but some servers require it for these methods.
         if body.is_empty() && ["POST", "PUT"].contains(&method.as_str()) {
             request = request.header(header::CONTENT_LENGTH, "0");

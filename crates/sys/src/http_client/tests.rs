@@ -54,7 +54,7 @@ fn request_and_response_round_trip() {
     let response = response.unwrap();
     assert_eq!((response.status, &response.body[..]), (200, &b"{}"[..]));
     assert_eq!(response.headers["etag"], "x");
-    assert!(received.starts_with("POST /a%2Fb?x=1 HTTP/1.1\r\nhost: 127.0.0.1:"), "{received}");
+    assert!(received.starts_with("POST /a%2Fb?x=1 HTTP/1.1\r\n"), "{received}");
     assert!(received.contains("x-key: secret\r\n"), "{received}");
 }
 
@@ -152,4 +152,12 @@ fn loopback_services_bypass_the_proxy_only_over_plain_http() {
     let bypasses = |peer: Peer| urls.map(|url| peer.bypasses_proxy(&url.parse::<Url>().unwrap()));
     assert_eq!(bypasses(Peer::Service), [true, false, false, false]);
     assert_eq!(bypasses(Peer::Node), [true, true, false, false]);
+}
+
+#[test]
+fn metadata_services_bypass_the_proxy() {
+    let bypasses = |host: &str| Peer::Service.bypasses_proxy(&format!("http://{host}").parse().unwrap());
+    let hosts = ["169.254.169.254", "169.254.170.23", "[fd00:ec2::254]", "metadata.google.internal"];
+    assert_eq!(hosts.map(bypasses), [true; 4]);
+    assert_eq!(["169.253.0.1", "[fd00::1]"].map(bypasses), [false; 2]);
 }

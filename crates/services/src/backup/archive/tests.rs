@@ -12,8 +12,9 @@ use super::{
 };
 use parking_lot::Mutex;
 
+/// The files of a target, and the names of those that cannot be deleted.
 #[derive(Default)]
-pub(crate) struct Memory(Mutex<BTreeMap<String, Bytes>>);
+pub(crate) struct Memory(Mutex<BTreeMap<String, Bytes>>, Mutex<Vec<String>>);
 
 impl Target for Memory {
     fn put(&self, name: &str, content: &[u8]) -> Result<()> {
@@ -32,6 +33,7 @@ impl Target for Memory {
     }
 
     fn delete(&self, name: &str) -> Result<()> {
+        ensure!(self.1.lock().iter().all(|locked| locked != name), Protected("locked".to_string()));
         self.0.lock().remove(name).map(drop).with_context(|| format!("{name} is missing"))
     }
 
@@ -205,4 +207,25 @@ fn unavailable_store_is_not_reported_as_corruption() {
         assert!(error().starts_with("the backup store is unavailable"), "{}", error());
         assert!(archive.reusable_files(&mut ()).is_err());
     }
+}
+
+#[test]
+fn locked_files_remain_intact_and_do_not_fail_a_backup() {
+    let target = Memory::default();
+    let mut archive = Archive::open(&target).unwrap();
+    let backup = |number: u64| {
+        let mut backup = manifest(number as i64, vec![stored(&target, &segment(number), &["a"])]);
+        backup.keep_s = 0;
+        backup
+    };
+    let first = backup(1);
+    let orphan = stored(&target, &segment(0), &["x", "y"]).named_pieces().next().unwrap().0;
+    target.1.lock().extend([first.name(), orphan]);
+    assert!(archive.add(first).unwrap().is_some());
+    assert_eq!(target.list("pieces").unwrap().len(), 2, "only the unlocked orphan is deleted");
+    assert!(archive.add(backup(2)).unwrap().is_some());
+    assert_eq!((archive.backups().len(), target.list("pieces").unwrap().len()), (2, 3));
+    target.1.lock().clear();
+    assert!(archive.add(backup(3)).unwrap().is_none());
+    assert_eq!((archive.backups().len(), target.list("pieces").unwrap().len()), (1, 1));
 }

@@ -14,7 +14,7 @@ use super::{
     archive::Archive,
     protocol::{Offer, Request},
     source::{RateLimiter, Source},
-    target::{self, Target},
+    target::{self, Retries, Target},
 };
 use anyhow::{Context, Result, ensure};
 use copier::{Copier, Files};
@@ -46,7 +46,7 @@ const WAIT_INTERVALS_MAX: u32 = 10;
 const WARN_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The status of continuous backup.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct BackupStatus {
     /// The time up to which all acknowledged transactions are backed up, in microseconds since the Unix
     /// epoch. It is 0 if no backup has completed since this node became the leader.
@@ -82,12 +82,12 @@ pub struct BackupThread {
 }
 
 impl BackupThread {
-    /// Validates the configuration at startup without contacting the target. Otherwise, missing credentials
+    /// Validates the configuration at startup without contacting the target. Otherwise, invalid credentials
     /// or CA files would go unnoticed until the node becomes the leader.
     pub fn check(config: &Config) -> Result<()> {
         match &config.backup.to {
-            Some(location @ StorageLocation::Bucket { .. }) => {
-                target::open_for_write(location, &config.backup.s3).map(drop)
+            Some(location @ StorageLocation::Bucket(_)) => {
+                target::open_for_write(location, &config.backup.s3, Retries::Background(None)).map(drop)
             }
             Some(StorageLocation::Directory(path)) => target::ensure_not_nested(path),
             None => Ok(()),
@@ -192,7 +192,7 @@ impl Worker {
             let status = &mut *status.lock();
             (status.last_success_us, status.caught_up_us, status.pruning_error) = (0, 0, None);
         }
-        let target = target::open_for_write(&self.location, &config.backup.s3)?;
+        let target = target::open_for_write(&self.location, &config.backup.s3, Retries::Background(None))?;
         let archive = Archive::open(&*target)?;
         let mut copier = Copier::new(&archive, replication.member(), config.backup.keep_ms.div_ceil(1000));
         // In a cluster, leader election ensures a single writer. A standalone node may be a restored copy of

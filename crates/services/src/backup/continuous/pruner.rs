@@ -58,7 +58,7 @@ impl<'a> Pruner<'a> {
         );
         let is_due = |since_us: i64| since_us.saturating_add(self.grace_us) < caught_up_us;
         let due = self.unreferenced.iter().filter(|(_, since_us)| is_due(**since_us));
-        due.take_while(|_| should_continue()).try_for_each(|(name, _)| target.delete(name))?;
-        if should_continue() { self.archive.expire() } else { Ok(()) }
+        let deleted = self.archive.delete_pieces(due.take_while(|_| should_continue()).map(|(name, _)| name));
+        deleted.and(if should_continue() { self.archive.expire() } else { Ok(()) })
     }
 }

@@ -18,7 +18,13 @@ pub(super) use tables::TableExport;
 
 use anyhow::{Result, ensure};
 use tollgate_config::export::ExportConfig;
+use tollgate_formats::columnar::ColumnarError;
 use tollgate_schema::catalog::Catalog;
+
+/// Formats an error for the export's status. The Parquet writer repeats the text of the errors that it wraps.
+fn describe(error: &anyhow::Error) -> String {
+    if error.is::<ColumnarError>() { error.root_cause().to_string() } else { format!("{error:#}") }
+}
 
 /// Validates an export against the schema, including the reserved column names.
 pub(super) fn check(export: &ExportConfig, catalog: &Catalog) -> Result<()> {

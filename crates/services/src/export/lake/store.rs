@@ -2,16 +2,17 @@
 //! overwritten.
 
 use super::layout::FilePath;
-use crate::backup::{s3::Bucket, target::Target};
+use crate::storage::{self, Bucket, NewFile, Retries};
 use anyhow::{Context, Result};
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, ErrorKind, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
+    sync::Arc,
 };
 use tollgate_config::{StorageLocation, export::ExportConfig};
-use tollgate_sys::clock;
+use tollgate_sys::{clock, stop::StopSignal};
 
 /// The staging directory for incomplete files. It is outside the table directories, and the leading dot hides
 /// it from readers of the whole destination.
@@ -19,16 +20,17 @@ const UNFINISHED: &str = ".unfinished";
 
 pub(super) enum FileStore {
     Directory { root: PathBuf, unfinished: PathBuf },
-    Bucket(Box<Bucket>),
+    Bucket(Box<dyn Bucket>),
 }
 
 impl FileStore {
     /// Opens the destination and deletes incomplete files from earlier runs. `writer` gives each thread of an
-    /// export a separate staging directory.
-    pub(super) fn open(export: &ExportConfig, writer: &str) -> Result<FileStore> {
+    /// export a separate staging directory. `stop` cancels requests to a bucket.
+    pub(super) fn open(export: &ExportConfig, writer: &str, stop: &Arc<StopSignal>) -> Result<FileStore> {
         match export.to.as_ref().context("the export has no destination")? {
-            StorageLocation::Bucket { name, prefix } => {
-                Ok(FileStore::Bucket(Box::new(Bucket::new(name, prefix, &export.s3)?)))
+            StorageLocation::Bucket(location) => {
+                storage::open(location, &export.s3, Retries::Background(Some(stop.clone())))
+                    .map(FileStore::Bucket)
             }
             StorageLocation::Directory(root) => {
                 let root = std::path::absolute(root)?;
@@ -43,17 +45,16 @@ impl FileStore {
         }
     }
 
-    /// Creates a file durably. Returns `false` if it already existed.
-    pub(super) fn create(&self, file: &FilePath, content: Vec<u8>) -> Result<bool> {
+    /// Starts writing a file.
+    pub(super) fn create(&self, file: &FilePath) -> Result<Box<dyn NewFile + '_>> {
         match self {
-            FileStore::Bucket(bucket) => bucket.create(&file.to_string(), content.into()),
+            FileStore::Bucket(bucket) => bucket.create(&file.directory, &file.name),
             FileStore::Directory { root, unfinished } => {
                 let path = root.join(&file.directory).join(&file.name);
                 let temporary = unfinished.join(format!("{:016x}", clock::entropy()));
-                let outcome = write(&temporary, &content).and_then(|()| publish(&temporary, &path));
-                // If this fails, the file is deleted when the store is next opened.
-                let _ = fs::remove_file(&temporary);
-                outcome.with_context(|| format!("cannot write {}", path.display()))
+                let file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary);
+                let file = file.with_context(|| format!("cannot write {}", path.display()))?;
+                Ok(Box::new(StagedFile { file, temporary, path }))
             }
         }
     }
@@ -84,10 +85,38 @@ fn make_directory(path: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o750).create(path)
 }
 
-fn write(path: &Path, content: &[u8]) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(path)?;
-    file.write_all(content)?;
-    file.sync_all()
+/// A file in the staging directory.
+struct StagedFile {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+impl Write for StagedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.file.write(bytes);
+        written.map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot write {}: {error}", self.path.display()))
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl NewFile for StagedFile {
+    fn publish(self: Box<Self>) -> Result<bool> {
+        let outcome = self.file.sync_all().and_then(|()| publish(&self.temporary, &self.path));
+        outcome.with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        // If this fails, the file is deleted when the store is next opened.
+        let _ = fs::remove_file(&self.temporary);
+    }
 }
 
 /// Gives a complete file its final name, and returns whether that name is new. It uses a hard link because a

@@ -53,15 +53,16 @@ impl StreamExport {
     }
 
     /// Runs the export until it is stopped. Unexported rows remain in the stream for the next leader.
-    pub(crate) fn run(mut self, stop: &StopSignal) {
+    pub(crate) fn run(mut self, stop: &Arc<StopSignal>) {
         let (mut store, mut backoff) = (None, Backoff::default());
         while !stop.is_stopped() {
             let (mut has_written, mut has_failed) = (false, false);
             for partition in self.partitions.iter_mut().take_while(|_| !stop.is_stopped()) {
-                match partition.advance(&self.export, &self.caller, &mut store) {
+                match partition.advance(&self.export, &self.caller, &mut store, stop) {
                     Ok(is_written) => has_written |= is_written,
+                    Err(_) if stop.is_stopped() => return,
                     Err(error) => {
-                        partition.stats.record_error(&format!("{error:#}"));
+                        partition.stats.record_error(&super::describe(&error));
                         partition.progress = Some(StreamProgress::new());
                         (store, has_failed) = (None, true);
                     }
@@ -87,6 +88,7 @@ impl PartitionFiles {
         export: &ExportConfig,
         caller: &Caller,
         store: &mut Option<FileStore>,
+        stop: &Arc<StopSignal>,
     ) -> Result<bool> {
         let Some(mut progress) = self.progress.take() else { return Ok(false) };
         let PartitionExportStats { partition, stream_name, .. } = &*self.stats;
@@ -100,7 +102,7 @@ impl PartitionFiles {
                     progress.on_claim(active);
                 }
                 Step::Poll(position) => {
-                    ensure_open(store, export)?;
+                    ensure_open(store, export, stop)?;
                     let slice = self.read(export, caller, position)?;
                     self.stats.mark_running();
                     let rows = slice.rows().map(|(offset, time_us, _)| (offset, time_us));
@@ -111,7 +113,7 @@ impl PartitionFiles {
                 }
                 Step::CheckOverlap(claim) => {
                     let path = self.files.path(&claim);
-                    let names = ensure_open(store, export)?.names(&path.directory)?;
+                    let names = ensure_open(store, export, stop)?.names(&path.directory)?;
                     let other = names.iter().find(|name| !export.reset && self.files.overlaps(name, &claim));
                     if let Some(other) = other {
                         self.stats.mark_stopped(&format!(
@@ -125,7 +127,7 @@ impl PartitionFiles {
                     progress.on_success();
                 }
                 Step::Write(claim) => {
-                    self.write(export, caller, ensure_open(store, export)?, &claim)?;
+                    self.write(export, caller, ensure_open(store, export, stop)?, &claim)?;
                     progress.on_success();
                 }
                 Step::Confirm(FileClaim { to, .. }) => {
@@ -179,7 +181,8 @@ impl PartitionFiles {
             Field::new(OFFSET_COLUMN, FieldType::BigInt),
             Field::new(TIME_COLUMN, FieldType::Timestamp),
         ]);
-        let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, Vec::new())?;
+        let path = self.files.path(claim);
+        let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, store.create(&path)?)?;
         let (mut next, to, mut rows) = (claim.from as u64, claim.to as u64, 0);
         while next < to {
             let slice = self.read(export, caller, next)?;
@@ -196,10 +199,9 @@ impl PartitionFiles {
                 (next, rows) = (offset + 1, rows + 1);
             }
         }
-        let path = self.files.path(claim);
         let is_new = match rows {
             0 => !store.names(&path.directory)?.contains(&path.name),
-            _ => store.create(&path, writer.finish()?)?,
+            _ => writer.finish()?.publish()?,
         };
         let lost = (claim.to - claim.from) as u64 - rows;
         if is_new && lost > 0 {
@@ -214,9 +216,13 @@ impl PartitionFiles {
 
 /// Returns the store, opening it if necessary. It is reopened after an error to pick up corrected credentials
 /// or directories.
-fn ensure_open<'a>(store: &'a mut Option<FileStore>, export: &ExportConfig) -> Result<&'a FileStore> {
+fn ensure_open<'a>(
+    store: &'a mut Option<FileStore>,
+    export: &ExportConfig,
+    stop: &Arc<StopSignal>,
+) -> Result<&'a FileStore> {
     match store {
         Some(store) => Ok(store),
-        None => Ok(store.insert(FileStore::open(export, "streams")?)),
+        None => Ok(store.insert(FileStore::open(export, "streams", stop)?)),
     }
 }

@@ -7,7 +7,10 @@ use super::{
     progress::next_table_export,
     store::FileStore,
 };
-use crate::export::{calls::Caller, retry::Backoff, stats::PartitionExportStats};
+use crate::{
+    export::{calls::Caller, retry::Backoff, stats::PartitionExportStats},
+    storage::NewFile,
+};
 use anyhow::{Context, Result};
 use std::{sync::Arc, time::Duration};
 use tollgate_config::export::ExportConfig;
@@ -37,7 +40,7 @@ struct DatabaseSnapshot {
 
 impl TableExport {
     /// Runs the export until it is stopped.
-    pub(crate) fn run(self, stop: &StopSignal) {
+    pub(crate) fn run(self, stop: &Arc<StopSignal>) {
         lower_priority();
         let (period_us, mut backoff, mut last_us) = (self.export.tables_every_us(), Backoff::default(), None);
         while !stop.is_stopped() {
@@ -52,8 +55,9 @@ impl TableExport {
                     last_us = Some(start_us);
                     backoff.succeeded();
                 }
+                Err(_) if stop.is_stopped() => {}
                 Err(error) => {
-                    self.tables.iter().for_each(|stats| stats.record_error(&format!("{error:#}")));
+                    self.tables.iter().for_each(|stats| stats.record_error(&super::describe(&error)));
                     stop.wait_until(clock::now() + Duration::from_millis(backoff.failed()));
                 }
             }
@@ -61,11 +65,11 @@ impl TableExport {
     }
 
     /// Exports each table that has not been exported for this period yet.
-    fn write_period(&self, start_us: i64, stop: &StopSignal) -> Result<()> {
+    fn write_period(&self, start_us: i64, stop: &Arc<StopSignal>) -> Result<()> {
         // Export names cannot contain a slash, so this key cannot collide with the name of an export.
         let name = format!("{}/picture", self.export.name);
         let positions = self.caller.call(0, &ExportList {})?;
-        let store = FileStore::open(&self.export, "tables")?;
+        let store = FileStore::open(&self.export, "tables", stop)?;
         let mut snapshot = None;
         for stats in &self.tables {
             let last = positions.iter().find(|last| last.export == name && last.stream == stats.stream_name);
@@ -83,9 +87,8 @@ impl TableExport {
                     })
                 }
             };
-            let Some((content, rows)) = encode(&stats.stream_name, snapshot, stop)? else { break };
             let path = layout::table_file(&stats.stream_name, start_us);
-            store.create(&path, content)?;
+            let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
             let (export, stream) = (name.clone(), stats.stream_name.clone());
             self.caller.call(0, &ExportCommit { export, stream, next_offset: start_us })?;
             stats.record_file(&path.to_string(), rows);
@@ -94,14 +97,19 @@ impl TableExport {
     }
 }
 
-/// Encodes a table as Parquet, using the snapshot's schema. Returns the file and its row count, or `None` if
-/// the export is stopped.
-fn encode(table: &str, snapshot: &DatabaseSnapshot, stop: &StopSignal) -> Result<Option<(Vec<u8>, u64)>> {
+/// Writes a table as Parquet, using the snapshot's schema. Returns the row count, or `None` if the
+/// export is stopped.
+fn write(
+    table: &str,
+    snapshot: &DatabaseSnapshot,
+    file: Box<dyn NewFile + '_>,
+    stop: &StopSignal,
+) -> Result<Option<u64>> {
     let catalog = snapshot.views[0].rows.catalog();
     let id = catalog.find(table).with_context(|| format!("unknown table {table}"))?;
     let columns = StoredColumns::of(catalog.table(id));
     let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
-    let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, Vec::new())?;
+    let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
     let (time, mut rows) = ([Value::Timestamp(snapshot.time_us)], 0_u64);
     for row in views.iter().flat_map(|view| view.rows.scan(id)) {
@@ -111,5 +119,6 @@ fn encode(table: &str, snapshot: &DatabaseSnapshot, stop: &StopSignal) -> Result
         writer.push_stored(&columns, row.row(), &time)?;
         rows += 1;
     }
-    Ok(Some((writer.finish()?, rows)))
+    writer.finish()?.publish()?;
+    Ok(Some(rows))
 }

@@ -142,10 +142,18 @@ fn directory_store_never_overwrites_and_clears_staging() {
     let root = tempfile::tempdir().unwrap();
     let config =
         Config::parse(&format!("[[export]]\nname = \"e\"\nto = {:?}\nstreams = [\"s\"]", root.path()));
-    let open = || FileStore::open(&config.as_ref().unwrap().export[0], "streams").unwrap();
+    let open =
+        || FileStore::open(&config.as_ref().unwrap().export[0], "streams", &Default::default()).unwrap();
     let (store, file) = (open(), FilePath { directory: "s/day".to_string(), name: "a".to_string() });
     assert!(store.names("s/day").unwrap().is_empty());
-    assert!(store.create(&file, b"first".into()).unwrap() && !store.create(&file, b"second".into()).unwrap());
+    let write = |content: &[u8]| {
+        let mut new = store.create(&file).unwrap();
+        new.write_all(content).unwrap();
+        new
+    };
+    drop(write(b"abandoned"));
+    assert!(write(b"first").publish().unwrap() && !write(b"second").publish().unwrap());
+    assert!(store.names(".unfinished/e.streams").unwrap().is_empty());
     assert_eq!(std::fs::read(root.path().join("s/day/a")).unwrap(), b"first");
     assert_eq!(store.names("s/day").unwrap(), ["a"]);
     std::fs::write(root.path().join(".unfinished/e.streams/half"), "").unwrap();
