@@ -10,7 +10,7 @@ use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 #[test]
 fn sampled_spans_have_caller_as_parent_and_omit_parameters() {
     let collector = Service::start("collector.py");
-    let server = traced(collector.address, 1.0);
+    let server = traced(collector.address, 1.0, ":");
     let select = "/api/v1/procedures/CARDS.select";
     assert_eq!(post(&server, select, &traceparent(1, "01")), 200);
     assert_eq!(post(&server, select, &traceparent(9, "00")), 200);

@@ -29,7 +29,7 @@ def to_dict(attributes):
 class Collector(BaseHTTPRequestHandler):
     def do_POST(self):
         assert (self.path, self.headers["Content-Type"]) == ("/v1/traces", "application/json")
-        assert self.headers["X-Key"] == "of the collector"
+        assert self.headers["X-Key"] == "not%20decoded"
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])), object_hook=ids_in_base64)
         for resource in json_format.ParseDict(body, ExportTraceServiceRequest()).resource_spans:
             for span in (span for scope in resource.scope_spans for span in scope.spans):

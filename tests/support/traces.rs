@@ -6,12 +6,13 @@ use std::net::SocketAddr;
 
 pub(crate) const CARD: i32 = 424_242;
 
-pub(crate) fn traced(collector: SocketAddr, sample: f64) -> Server {
+/// Starts a server that exports to `collector`. The `shell` commands can set environment variables.
+pub(crate) fn traced(collector: SocketAddr, sample: f64, shell: &'static str) -> Server {
     let dynamic_sections = format!(
-        "[traces]\nendpoint = \"http://{collector}\"\nsample = {sample}\nheaders = {{ x-key = \"of the collector\" }}\n"
+        "[traces]\nendpoint = \"http://{collector}\"\nsample = {sample}\nheaders = {{ x-key = \"not%20decoded\" }}\n"
     );
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/wallet").into()];
-    let server = Server::with(&Settings { dynamic_sections, packs, ..Settings::default() });
+    let server = Server::with(&Settings { dynamic_sections, packs, shell, ..Settings::default() });
     line::load(&server);
     line::new_card(&mut server.connect(), CARD, 100);
     server

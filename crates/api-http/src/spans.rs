@@ -20,6 +20,9 @@ pub(crate) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -
         None => Some(policies::policy_at(context, request.uri()).ok()?.0),
     };
     let method = ["POST", "GET"].into_iter().find(|method| request.method() == *method)?;
+    for header in request.headers().get_all("tracestate") {
+        span.add_trace_state(header.as_bytes());
+    }
     span.name = format!("{method} {path}");
     let text = |text: &str| Attribute::Text(text.to_string());
     span.attributes = vec![("http.request.method", text(method)), ("http.route", text(path))];

@@ -11,7 +11,7 @@ use tollgate_sys::{http_client::Url, password::Password};
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TracesConfig {
-    /// OTLP/HTTP endpoint of the collector. If empty, tracing is disabled.
+    /// OTLP/HTTP endpoint of the collector. If empty, the `OTEL_*` variables can specify one.
     pub endpoint: String,
     /// Fraction of calls to trace among those without a `traceparent`.
     pub sample: f64,
@@ -29,7 +29,7 @@ impl Default for TracesConfig {
 }
 
 impl TracesConfig {
-    /// Returns the URL to post spans to, or `None` if tracing is disabled.
+    /// Returns the URL to post spans to, or `None` if no endpoint is configured.
     ///
     /// # Errors
     ///

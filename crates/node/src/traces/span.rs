@@ -1,6 +1,7 @@
-//! Parsing of the W3C `traceparent` header, and OTLP JSON encoding of spans.
+//! Spans and the W3C trace context.
 
-use serde_json::{Value, json};
+/// Maximum length of the `tracestate` of a queued span. W3C Trace Context recommends at least 512.
+const TRACE_STATE_BYTES_MAX: usize = 1024;
 
 /// The caller's span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,7 +12,8 @@ pub struct Parent {
 }
 
 impl Parent {
-    /// Parses `00-TRACE-SPAN-FLAGS`. Later versions of the header may have additional fields.
+    /// Parses `00-TRACE-SPAN-FLAGS`. Later versions of the header may have additional fields. Unlike the
+    /// SDK's parser, this checks the length of each field and does not allocate.
     pub fn parse(traceparent: &[u8]) -> Option<Parent> {
         let mut fields = std::str::from_utf8(traceparent).ok()?.split('-');
         let mut number = |digits: usize| {
@@ -26,11 +28,11 @@ impl Parent {
     }
 }
 
-/// The kind of a span. The discriminants are the OTLP values.
+/// The kind of a span.
 #[derive(Clone, Copy, Debug)]
 pub enum SpanKind {
-    Server = 2,
-    Consumer = 5,
+    Server,
+    Consumer,
 }
 
 /// The value of a span attribute.
@@ -41,54 +43,32 @@ pub enum Attribute {
 
 /// The span of one call. Its name and attributes must not contain parameter values.
 pub struct Span {
-    pub(super) trace_id: u128,
-    pub(super) span_id: u64,
-    pub(super) parent_id: Option<u64>,
-    pub(super) kind: SpanKind,
-    pub(super) start_us: i64,
-    pub(super) end_us: i64,
+    pub trace_id: u128,
+    pub parent_id: Option<u64>,
+    /// The members added by [`Span::add_trace_state`], separated by commas.
+    pub trace_state: String,
+    pub kind: SpanKind,
+    pub start_us: i64,
     pub name: String,
     pub attributes: Vec<(&'static str, Attribute)>,
     /// The error kind. The error message is omitted, because it may contain parameter values.
     pub error: Option<String>,
 }
 
-const STATUS_ERROR: u8 = 2;
-
-/// Encodes an `ExportTraceServiceRequest`. In OTLP JSON, IDs are hexadecimal and 64-bit integers are strings.
-pub(super) fn request(instance: &str, spans: &[Span]) -> Vec<u8> {
-    let resource = [
-        text("service.name", "tollgate"),
-        text("service.version", env!("CARGO_PKG_VERSION")),
-        text("service.instance.id", instance),
-    ];
-    let scope = json!({ "scope": { "name": "tollgate" }, "spans": Vec::from_iter(spans.iter().map(span)) });
-    let request =
-        json!({ "resourceSpans": [{ "resource": { "attributes": resource }, "scopeSpans": [scope] }] });
-    request.to_string().into_bytes()
-}
-
-fn span(span: &Span) -> Value {
-    let attributes = span.attributes.iter().map(|(key, value)| match value {
-        Attribute::Text(value) => text(key, value),
-        Attribute::Number(value) => json!({ "key": key, "value": { "intValue": value.to_string() } }),
-    });
-    let attributes = attributes.chain(span.error.iter().map(|kind| text("error.type", kind)));
-    json!({
-        "traceId": format!("{:032x}", span.trace_id),
-        "spanId": format!("{:016x}", span.span_id),
-        "parentSpanId": span.parent_id.map_or(String::new(), |id| format!("{id:016x}")),
-        "name": span.name,
-        "kind": span.kind as u8,
-        "startTimeUnixNano": span.start_us.saturating_mul(1000).to_string(),
-        "endTimeUnixNano": span.end_us.saturating_mul(1000).to_string(),
-        "attributes": Vec::from_iter(attributes),
-        "status": { "code": if span.error.is_some() { STATUS_ERROR } else { 0 } },
-    })
-}
-
-fn text(key: &str, value: &str) -> Value {
-    json!({ "key": key, "value": { "stringValue": value } })
+impl Span {
+    /// Adds the members of a `tracestate` header, up to a size limit. The header is ignored without a parent.
+    pub fn add_trace_state(&mut self, header: &[u8]) {
+        let (Some(_), Ok(header)) = (self.parent_id, std::str::from_utf8(header)) else { return };
+        for member in header.split(',').map(str::trim).filter(|member| !member.is_empty()) {
+            if self.trace_state.len() + member.len() >= TRACE_STATE_BYTES_MAX {
+                break;
+            }
+            if !self.trace_state.is_empty() {
+                self.trace_state.push(',');
+            }
+            self.trace_state.push_str(member);
+        }
+    }
 }
 
 #[cfg(test)]
