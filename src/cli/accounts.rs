@@ -1,4 +1,4 @@
-//! `tollgate user` and `tollgate role`: user and role management over the HTTP API.
+//! `tollgate user`, `tollgate role` and `tollgate api-key`: account management over the HTTP API.
 
 use super::rules::api::{Api, cell, items, path, table};
 use anyhow::{Context, Result, ensure};
@@ -87,8 +87,48 @@ enum RoleAction {
         #[arg(value_delimiter = ',')]
         grants: Vec<String>,
     },
-    /// Delete a role that is not assigned to any user
+    /// Delete a role that is not assigned to any user or API key
     Remove(Name),
+}
+
+/// Manage API keys for services
+#[derive(Args)]
+pub(super) struct ApiKey {
+    #[command(subcommand)]
+    action: ApiKeyAction,
+}
+
+#[derive(Subcommand)]
+enum ApiKeyAction {
+    /// List API keys, without their secrets
+    List(Api),
+    /// Create an API key
+    ///
+    /// Prints the key to standard output. It cannot be retrieved later.
+    #[command(alias = "add")]
+    Create {
+        /// Name of the key (ASCII letters, digits and `-_.`)
+        name: String,
+        /// Comma-separated roles to grant
+        #[arg(long, required = true, value_delimiter = ',')]
+        roles: Vec<String>,
+        /// Lifetime of the key, such as `90d` [default: no expiry]
+        #[arg(long, value_name = "DURATION")]
+        expires_in: Option<String>,
+        /// Expiry time, such as `2030-01-01T00:00:00Z`
+        #[arg(long, value_name = "TIMESTAMP", conflicts_with = "expires_in")]
+        expires_at: Option<String>,
+        #[command(flatten)]
+        api: Api,
+    },
+    /// Revoke an API key permanently, including on open connections
+    #[command(alias = "remove")]
+    Revoke {
+        /// Name of the key
+        name: String,
+        #[command(flatten)]
+        api: Api,
+    },
 }
 
 /// Reads a password from the terminal or standard input. Passwords are not accepted as command-line
@@ -192,6 +232,37 @@ impl Role {
                 api.print(&response, |role| format!("{name} has the grants [{}]", cell(&role["grants"])))
             }
             RoleAction::Remove(role) => role.remove("roles"),
+        }
+    }
+}
+
+impl ApiKey {
+    pub(super) fn run(self) -> Result<ExitCode> {
+        match self.action {
+            ApiKeyAction::List(api) => api.print(&api.get(&path(&["api-keys"]))?, |response| {
+                let mut keys = items(&response["api_keys"]).to_vec();
+                for key in keys.iter_mut().filter(|key| key["expired"] == true) {
+                    key["state"] = "expired".into();
+                }
+                table(&keys, &["name", "roles", "created_by", "created_at", "expires_at", "state"])
+            }),
+            ApiKeyAction::Create { name, roles, expires_in, expires_at, api } => {
+                let request = json!({
+                    "name": name, "roles": roles, "expires_in": expires_in, "expires_at": expires_at,
+                });
+                api.print(&api.post(&path(&["api-keys"]), &request)?, |created| {
+                    eprintln!(
+                        "{name} created; roles: {}\nStore the key now, because it is not shown again. Send it \
+                         as a bearer token, or as the password of {}.",
+                        cell(&created["roles"]),
+                        cell(&created["user"])
+                    );
+                    cell(&created["key"])
+                })
+            }
+            ApiKeyAction::Revoke { name, api } => {
+                api.print(&api.delete(&path(&["api-keys", &name]))?, |_| format!("{name} revoked"))
+            }
         }
     }
 }

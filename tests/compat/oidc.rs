@@ -83,12 +83,16 @@ fn bearer_token_requires_valid_signature_and_claims() {
         let token = http::get(provider.address, &format!("/mint?{overrides}")).unwrap().body;
         status_with(&server, 1, &[&format!("Authorization: Bearer {token}")])
     };
-    assert_eq!([status("alg=RS256"), status("alg=ES256")], [200; 2]);
+    for algorithm in ["RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "EdDSA"] {
+        let statuses = ["", "&tamper=1"].map(|change| status(&format!("alg={algorithm}{change}")));
+        assert_eq!(statuses, [200, 401], "{algorithm}");
+    }
+    assert_eq!(status("kid=padded"), 200);
     let forgeries = [
         "alg=none",
         "alg=HS256",
         "key=other",
-        "tamper=1",
+        "kid=padded&alg=PS256",
         "iss=other",
         "aud=other",
         "exp=1",
@@ -100,5 +104,5 @@ fn bearer_token_requires_valid_signature_and_claims() {
     for overrides in forgeries {
         assert_eq!(status(overrides), 401, "{overrides}");
     }
-    assert_recorded(&server, "login_refused||http 127.0.0.1|the token has no valid RS256 or ES256 signature");
+    assert_recorded(&server, "login_refused||http 127.0.0.1|the token has no valid signature");
 }

@@ -7,17 +7,24 @@ const http = require("node:http");
 
 const issuer = `http://127.0.0.1:${process.argv[2]}`;
 const rsa = () => crypto.generateKeyPairSync("rsa", { modulusLength: 2048 });
-const keys = { RS256: rsa(), ES256: crypto.generateKeyPairSync("ec", { namedCurve: "P-256" }) };
+const ec = (namedCurve) => crypto.generateKeyPairSync("ec", { namedCurve });
+const keys = { RS256: rsa(), ES256: ec("P-256"), ES384: ec("P-384"), EdDSA: crypto.generateKeyPairSync("ed25519") };
+const published = Object.entries(keys).map(([kid, pair]) => ({ kid, ...pair.publicKey.export({ format: "jwk" }) }));
+// The RSA key again, restricted to one algorithm, with a null member and a leading zero in its modulus.
+const n = Buffer.concat([Buffer.alloc(1), Buffer.from(published[0].n, "base64url")]).toString("base64url");
+published.push({ ...published[0], kid: "padded", alg: "RS256", crv: null, n });
 const logins = new Map();
 const encoded = (value) => Buffer.from(JSON.stringify(value)).toString("base64url");
 
-function token({ alg = "RS256", key, tamper, ...overrides }) {
+function token({ alg = "RS256", kid = alg in keys ? alg : "RS256", key, tamper, ...overrides }) {
   const claims = { iss: issuer, aud: ["tollgate"], exp: Date.now() / 1000 + 600, email: "ann@metro.example",
     groups: ["staff", "risk"], ...overrides };
-  const header = encoded({ alg, kid: alg in keys ? alg : "RS256" });
+  const header = encoded({ alg, kid });
   const signed = `${header}.${encoded(claims)}`;
   const { privateKey, publicKey } = key ? rsa() : keys[alg] ?? keys.RS256;
-  let signature = crypto.sign("sha256", Buffer.from(signed), { key: privateKey, dsaEncoding: "ieee-p1363" });
+  const hash = /\d/.test(alg) ? `sha${alg.slice(2)}` : null;
+  const pss = alg.startsWith("PS") && { padding: crypto.constants.RSA_PKCS1_PSS_PADDING, saltLength: alg.slice(2) / 8 };
+  let signature = crypto.sign(hash, Buffer.from(signed), { key: privateKey, dsaEncoding: "ieee-p1363", ...pss });
   if (alg === "none") signature = Buffer.alloc(0);
   if (alg === "HS256") {
     signature = crypto.createHmac("sha256", publicKey.export({ type: "spki", format: "pem" })).update(signed).digest();
@@ -45,10 +52,10 @@ function respond(request, body) {
       return [200, { issuer, authorization_endpoint: `${issuer}/authorize`, token_endpoint: `${issuer}/token`,
         jwks_uri: `${issuer}/keys` }];
     case "/keys":
-      return [200, { keys: Object.entries(keys).map(([kid, pair]) => ({ kid, ...pair.publicKey.export({ format: "jwk" }) })) }];
+      return [200, { keys: published }];
     case "/authorize":
       logins.set(code, query);
-      return [200, `${query.redirect_uri}?code=${code}&state=${query.state}`];
+      return [200, `${query.redirect_uri}?code=${code}&state=${query.state}&session_state=1`];
     case "/token":
       return redeem(new URLSearchParams(body), request.headers.authorization);
     case "/mint":

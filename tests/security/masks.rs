@@ -351,3 +351,17 @@ fn tokenizing_through_list_requires_personal_permission() {
     assert_eq!(change("clerk", "tok_0123456789abcdef0123456789abcdef"), [200; 2]);
     assert_eq!(change("admin", "4111111111111111"), [200; 2]);
 }
+
+#[test]
+fn masked_amount_of_a_review_is_a_string() {
+    let server = shop();
+    let policy = POLICY.replace(r#"id = "id","#, r#"id = "id", money = "cents","#);
+    let pack = json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
+    administer(&server, "POST", "/api/v1/packs/shop", &pack);
+    run_sql(&server, "ALTER TABLE orders ALTER COLUMN cents SET PERSONAL");
+    let amounts = ["clerk", "officer"].map(|name| {
+        let reply = server.request(&user(name), "GET", "/api/v1/packs/shop/policies/orders/reviews", "");
+        reply.unwrap().json()["reviews"][0]["money"].take()
+    });
+    assert_eq!(amounts, [json!("****"), json!(777)]);
+}

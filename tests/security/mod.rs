@@ -1,6 +1,7 @@
 //! Authentication and authorization on every port, tested against server processes.
 //! docs/operations/security.md cites these tests as evidence for its guarantees.
 
+mod api_keys;
 mod audit;
 mod cluster;
 mod logins;

@@ -86,6 +86,7 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "POST /subjects/s/versions", "streamwrite"),
     ("http", "DELETE /subjects/s", ""),
     ("http", "GET /api/v1/audit", "audit"),
+    ("http", "POST /api/v1/api-keys", ""),
     ("http", "GET /api/v1/users", ""),
     ("http", "POST /api/v1/users/-", ""),
     ("http", "DELETE /api/v1/roles/none", ""),

@@ -2,18 +2,12 @@
 //! password verifiers.
 
 use crate::{
-    HttpContext,
-    arguments::{JsonBody, QueryParams, SecretBody, ok},
+    HttpContext, api_keys,
+    arguments::{Json, JsonBody, QueryParams, SecretBody},
     error::ApiError,
 };
-use axum::{
-    Router,
-    extract::{Extension, Path, State},
-    response::Response,
-    routing::{get, post},
-};
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use axum::extract::{Extension, Path, State};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_node::{
     calls::system,
@@ -22,70 +16,134 @@ use tollgate_node::{
         accounts::{Accounts, Change},
     },
 };
-use tollgate_procedures::builtin::audit::{self, AuditRead};
+use tollgate_procedures::builtin::audit::{self, AuditEvent, AuditRead, AuditRow};
 use tollgate_registry::privileges::{Grant, Permission};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 const DEFAULT_AUDIT_LIMIT: u64 = 100;
 
 type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
-pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    Router::new()
-        .route("/api/v1/users", get(users))
-        .route("/api/v1/users/{name}", post(put_user).delete(remove_user))
-        .route("/api/v1/roles", get(roles))
-        .route("/api/v1/roles/{name}", post(put_role).delete(remove_role))
-        .route("/api/v1/audit", get(audit_log))
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(users))
+        .routes(routes!(put_user, remove_user))
+        .routes(routes!(roles))
+        .routes(routes!(put_role, remove_role))
+        .merge(api_keys::routes())
+        .routes(routes!(audit_log))
 }
 
-fn user(accounts: &Accounts, name: &str) -> Json {
-    accounts.users.get(name).map_or(json!({ "name": name, "removed": true }), |user| {
-        json!({
-            "name": name,
-            "id": (!user.is_configured).then_some(user.id),
-            "roles": user.roles,
-            "disabled": user.disabled,
-            "has_password": user.verifier.is_some(),
-            "configured": user.is_configured,
-        })
+/// A user account.
+#[derive(Serialize, ToSchema)]
+struct UserInfo {
+    name: String,
+    /// Distinguishes users that have had the same name. Null for a configured user.
+    #[schema(required)]
+    id: Option<i64>,
+    roles: Vec<String>,
+    disabled: bool,
+    /// False if the user authenticates only with a certificate or single sign-on.
+    has_password: bool,
+    /// Whether the user is defined in the configuration file, and so cannot be changed at runtime.
+    configured: bool,
+}
+
+/// A role and its grants.
+#[derive(Serialize, ToSchema)]
+struct RoleInfo {
+    name: String,
+    #[schema(value_type = Vec<String>)]
+    grants: Vec<Grant>,
+    /// Whether the role is built in or declared in the schema.
+    built_in: bool,
+}
+
+/// The confirmation that a user, role or API key no longer exists.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct RemovedAccount {
+    pub(crate) name: String,
+    /// Always true.
+    pub(crate) removed: bool,
+}
+
+fn user(accounts: &Accounts, name: &str) -> Option<UserInfo> {
+    accounts.users.get(name).map(|user| UserInfo {
+        name: name.to_string(),
+        id: (!user.is_configured).then_some(user.id),
+        roles: user.roles.clone(),
+        disabled: user.disabled,
+        has_password: user.verifier.is_some(),
+        configured: user.is_configured,
     })
 }
 
-fn role(accounts: &Accounts, name: &str) -> Json {
-    accounts.grants_of(name).map_or(
-        json!({ "name": name, "removed": true }),
-        |grants| json!({ "name": name, "grants": grants, "built_in": !accounts.roles.contains_key(name) }),
-    )
+fn role(accounts: &Accounts, name: &str) -> Option<RoleInfo> {
+    let built_in = !accounts.roles.contains_key(name);
+    Some(RoleInfo { name: name.to_string(), grants: accounts.grants_of(name)?, built_in })
 }
 
-async fn users(State(context): AppState) -> Result<Response, ApiError> {
+fn removed_concurrently(name: &str) -> ApiError {
+    ApiError::not_found(format!("{name} was saved, but another request has since removed it"))
+}
+
+#[derive(Serialize, ToSchema)]
+struct UserList {
+    /// The users, ordered by name.
+    users: Vec<UserInfo>,
+}
+
+/// List users
+#[utoipa::path(get, path = "/api/v1/users", operation_id = "list_users", tag = "accounts",
+    responses((status = 200, description = "The users", body = UserList)))]
+async fn users(State(context): AppState) -> Json<UserList> {
     let accounts = context.security.accounts();
-    ok(&json!({ "users": accounts.users.keys().map(|name| user(&accounts, name)).collect::<Json>() }))
+    Json(UserList { users: accounts.users.keys().filter_map(|name| user(&accounts, name)).collect() })
 }
 
-async fn roles(State(context): AppState) -> Result<Response, ApiError> {
+#[derive(Serialize, ToSchema)]
+struct RoleList {
+    roles: Vec<RoleInfo>,
+    /// The permissions that a role can be granted.
+    permissions: Vec<String>,
+}
+
+/// List roles and available permissions
+#[utoipa::path(get, path = "/api/v1/roles", operation_id = "list_roles", tag = "accounts",
+    responses((status = 200, description = "The roles", body = RoleList)))]
+async fn roles(State(context): AppState) -> Json<RoleList> {
     let accounts = context.security.accounts();
-    ok(&json!({
-        "roles": accounts.role_names().map(|name| role(&accounts, name)).collect::<Json>(),
-        "permissions": Permission::ALL.map(|permission| permission.to_string()),
-    }))
+    Json(RoleList {
+        roles: accounts.role_names().filter_map(|name| role(&accounts, name)).collect(),
+        permissions: Permission::ALL.iter().map(Permission::to_string).collect(),
+    })
 }
 
-#[derive(Deserialize)]
+/// Changes to a user. Omitted fields keep their values.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct UserChange {
+    /// At least 12 characters.
+    #[schema(format = Password)]
     password: Option<String>,
+    /// The complete list of roles.
     roles: Option<Vec<String>>,
     disabled: Option<bool>,
 }
 
+/// Create or update a user
+#[utoipa::path(post, path = "/api/v1/users/{name}", operation_id = "set_user", tag = "accounts",
+    params(("name" = String, Path, description = "The name of the user")),
+    request_body = UserChange,
+    responses((status = 200, description = "The user after the change", body = UserInfo)))]
 async fn put_user(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     SecretBody(UserChange { password, roles, disabled }): SecretBody<UserChange>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<UserInfo>, ApiError> {
     let verifier = match password {
         Some(password) => Some(security::new_verifier(password).await?),
         None => None,
@@ -102,65 +160,119 @@ async fn put_user(
     let subject = format!("user {name}: {}", changes.into_iter().flatten().collect::<Vec<_>>().join(", "));
     let change = Change::PutUser { name: name.clone(), verifier, roles, disabled };
     context.security.administer(&caller, change, subject).await?;
-    ok(&user(&context.security.accounts(), &name))
+    user(&context.security.accounts(), &name).map(Json).ok_or_else(|| removed_concurrently(&name))
 }
 
+/// Remove a user
+#[utoipa::path(delete, path = "/api/v1/users/{name}", operation_id = "remove_user", tag = "accounts",
+    params(("name" = String, Path, description = "The name of the user")),
+    responses((status = 200, description = "The user was removed", body = RemovedAccount)))]
 async fn remove_user(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<RemovedAccount>, ApiError> {
     context
         .security
         .administer(&caller, Change::RemoveUser(name.clone()), format!("user {name}: removed"))
         .await?;
-    ok(&user(&context.security.accounts(), &name))
+    Ok(Json(RemovedAccount { name, removed: true }))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RoleChange {
+    /// Permissions such as `SQLREAD`, `call:PROCEDURE`, `read:TOPIC` or `write:TOPIC`.
+    #[schema(value_type = Vec<String>)]
     grants: Vec<Grant>,
 }
 
+/// Create a role or replace its grants
+#[utoipa::path(post, path = "/api/v1/roles/{name}", operation_id = "set_role", tag = "accounts",
+    params(("name" = String, Path, description = "The name of the role")),
+    request_body = RoleChange,
+    responses((status = 200, description = "The role after the change", body = RoleInfo)))]
 async fn put_role(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
     JsonBody(RoleChange { grants }): JsonBody<RoleChange>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<RoleInfo>, ApiError> {
     let grant_names: Vec<String> = grants.iter().cloned().map(String::from).collect();
     let subject = format!("role {name}: grants [{}]", grant_names.join(", "));
     context.security.administer(&caller, Change::PutRole(name.clone(), grants), subject).await?;
-    ok(&role(&context.security.accounts(), &name))
+    role(&context.security.accounts(), &name).map(Json).ok_or_else(|| removed_concurrently(&name))
 }
 
+/// Remove a role
+#[utoipa::path(delete, path = "/api/v1/roles/{name}", operation_id = "remove_role", tag = "accounts",
+    params(("name" = String, Path, description = "The name of the role")),
+    responses((status = 200, description = "The role was removed", body = RemovedAccount)))]
 async fn remove_role(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(name): Path<String>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<RemovedAccount>, ApiError> {
     context
         .security
         .administer(&caller, Change::RemoveRole(name.clone()), format!("role {name}: removed"))
         .await?;
-    ok(&role(&context.security.accounts(), &name))
+    Ok(Json(RemovedAccount { name, removed: true }))
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 struct Page {
+    /// The serial number of the first row. By default, the latest rows are returned.
     from: Option<u64>,
+    /// The maximum number of rows: 100 by default, and at most 1,000.
     limit: Option<u64>,
 }
 
+/// A row of the audit log.
+#[derive(Serialize, ToSchema)]
+struct AuditLogRow {
+    serial: u64,
+    /// Microseconds since the Unix epoch.
+    at_us: i64,
+    /// The type of the event, such as `login`, `refusal` or `change`.
+    kind: String,
+    user_name: String,
+    /// The port that the client used, its address, and the node that it connected to.
+    origin: String,
+    /// The description of the event.
+    subject: String,
+    /// The hash of the previous row.
+    previous: String,
+    /// The SHA-256 of the other fields.
+    hash: String,
+}
+
+impl From<AuditRow> for AuditLogRow {
+    fn from(AuditRow { serial, event, previous, hash }: AuditRow) -> AuditLogRow {
+        let AuditEvent { at_us, kind, user_name, origin, subject } = event;
+        AuditLogRow { serial, at_us, kind, user_name, origin, subject, previous, hash }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct AuditLogPage {
+    /// The rows, oldest first.
+    rows: Vec<AuditLogRow>,
+}
+
+/// Read the audit log
+#[utoipa::path(get, path = "/api/v1/audit", operation_id = "read_audit_log", tag = "accounts",
+    params(Page),
+    responses((status = 200, description = "A page of the audit log", body = AuditLogPage)))]
 async fn audit_log(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<AuditLogPage>, ApiError> {
     caller.audit_personal_read(audit::STREAM);
     context.security.audit.flush().await;
     let read = AuditRead { from: page.from, limit: page.limit.unwrap_or(DEFAULT_AUDIT_LIMIT).max(1) };
-    ok(&json!({ "rows": system::call(&context.router, Some(0), read).await? }))
+    let rows = system::call(&context.router, Some(0), read).await?;
+    Ok(Json(AuditLogPage { rows: rows.into_iter().map(AuditLogRow::from).collect() }))
 }

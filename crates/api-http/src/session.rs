@@ -5,19 +5,17 @@
 use crate::{
     HttpContext,
     access::{self, SESSION_COOKIE},
-    arguments::{QueryParams, SecretBody, ok},
+    arguments::{Json, QueryParams, SecretBody},
     error::ApiError,
 };
 use axum::{
-    Router,
     extract::{Extension, State},
-    http::{HeaderMap, HeaderValue, StatusCode, header},
-    response::{IntoResponse, Redirect, Response},
-    routing::{get, post},
+    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
+    response::{AppendHeaders, IntoResponse, Redirect, Response},
+    routing::get,
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use serde::Deserialize;
-use serde_json::json;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_node::security::{
     self, Caller,
@@ -26,100 +24,131 @@ use tollgate_node::security::{
 };
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_registry::privileges::Permission;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// The cookie that holds the secret and the redirect target of a pending single sign-on.
 const SIGN_ON_COOKIE: &str = "tollgate_sign_on";
 const SIGN_ON_MAX_S: u32 = 600;
 
 type AppState = State<Arc<HttpContext>>;
+type SetCookie = AppendHeaders<[(HeaderName, String); 1]>;
 
-pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    Router::new()
-        .route("/api/v1/session", get(show).post(log_in).delete(log_out))
-        .route("/api/v1/session/password", post(change_password))
-        .route("/api/v1/session/oidc", get(begin_sign_on))
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(show, log_in, log_out))
+        .routes(routes!(change_password))
+        .routes(routes!(begin_sign_on))
+        // Not part of the API description: providers add query parameters of their own, which must be ignored
+        // (RFC 6749, section 4.1.2).
         .route(CALLBACK, get(finish_sign_on))
 }
 
-/// Adds a `Set-Cookie` header. `seconds` is the cookie's lifetime; with `None`, it lasts until the browser
+/// Returns a `Set-Cookie` header. `seconds` is the cookie's lifetime; with `None`, it lasts until the browser
 /// closes.
-fn with_cookie(
-    context: &HttpContext,
-    mut response: Response,
-    name: &str,
-    value: &str,
-    seconds: Option<u32>,
-) -> Response {
+fn set_cookie(context: &HttpContext, name: &str, value: &str, seconds: Option<u32>) -> SetCookie {
     let secure = if context.config.is_encrypted() { "; Secure" } else { "" };
     let age = seconds.map(|seconds| format!("; Max-Age={seconds}")).unwrap_or_default();
     // The identity provider redirects back from another site, and that request needs the sign-on cookie.
     let same_site = if name == SIGN_ON_COOKIE { "Lax" } else { "Strict" };
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite={same_site}{secure}{age}");
-    response
-        .headers_mut()
-        .append(header::SET_COOKIE, HeaderValue::try_from(cookie).expect("cookie values are base64"));
-    response
+    AppendHeaders([(header::SET_COOKIE, cookie)])
 }
 
-fn describe(context: &HttpContext, caller: &Caller) -> Result<Response, ApiError> {
+/// The current user and the server's login options.
+#[derive(Serialize, ToSchema)]
+struct SessionInfo {
+    /// Null for an anonymous client.
+    #[schema(required)]
+    user: Option<String>,
+    roles: Vec<String>,
+    /// The permissions that the roles grant or imply.
+    permissions: Vec<String>,
+    /// Whether authentication is enabled.
+    login_required: bool,
+    /// Whether OpenID Connect is configured.
+    single_sign_on: bool,
+}
+
+fn describe(context: &HttpContext, caller: &Caller) -> Json<SessionInfo> {
     let permissions = Permission::ALL.into_iter().filter(|&permission| caller.privileges().has(permission));
-    ok(&json!({
-        "user": caller.name(),
-        "roles": caller.privileges().roles(),
-        "permissions": permissions.map(|permission| permission.to_string()).collect::<Vec<_>>(),
-        "login_required": !context.security.is_auth_disabled(),
-        "single_sign_on": context.security.provider.is_some(),
-    }))
+    Json(SessionInfo {
+        user: caller.name().map(str::to_string),
+        roles: caller.privileges().roles().to_vec(),
+        permissions: permissions.map(|permission| permission.to_string()).collect(),
+        login_required: !context.security.is_auth_disabled(),
+        single_sign_on: context.security.provider.is_some(),
+    })
 }
 
-async fn show(State(context): AppState, Extension(caller): Extension<Caller>) -> Result<Response, ApiError> {
+/// Get the current user and their permissions
+#[utoipa::path(get, path = "/api/v1/session", operation_id = "get_session", tag = "session",
+    responses((status = 200, description = "The current user", body = SessionInfo)))]
+async fn show(State(context): AppState, Extension(caller): Extension<Caller>) -> Json<SessionInfo> {
     describe(&context, &caller)
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Credentials {
+struct LoginRequest {
     user: String,
+    #[schema(format = Password)]
     password: String,
 }
 
+/// Log in and start a browser session
+#[utoipa::path(post, path = "/api/v1/session", operation_id = "log_in", tag = "session",
+    request_body = LoginRequest,
+    responses((status = 200, description = "The user, and a session cookie", body = SessionInfo)))]
 async fn log_in(
     State(context): AppState,
     Extension(anonymous): Extension<Caller>,
-    SecretBody(Credentials { user, password }): SecretBody<Credentials>,
-) -> Result<Response, ApiError> {
+    SecretBody(LoginRequest { user, password }): SecretBody<LoginRequest>,
+) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
     let caller =
         access::log_in(&context.security, &user, PasswordHash::of(&password), anonymous.origin).await?;
     let cookie = context.security.begin_session(&caller).await?;
-    Ok(with_cookie(&context, describe(&context, &caller)?, SESSION_COOKIE, &cookie, None))
+    Ok((set_cookie(&context, SESSION_COOKIE, &cookie, None), describe(&context, &caller)))
 }
 
+/// Log out of a browser session
+#[utoipa::path(delete, path = "/api/v1/session", operation_id = "log_out", tag = "session",
+    responses((status = 200, description = "The session has ended", body = SessionInfo)))]
 async fn log_out(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-) -> Result<Response, ApiError> {
+) -> Result<(SetCookie, Json<SessionInfo>), ApiError> {
     if let Some(cookie) = access::cookie(&headers, SESSION_COOKIE).filter(|_| caller.name().is_some()) {
         context.security.end_session(&caller, cookie).await?;
     }
-    let response = describe(&context, &context.security.anonymous(caller.origin))?;
-    Ok(with_cookie(&context, response, SESSION_COOKIE, "", Some(0)))
+    let response = describe(&context, &context.security.anonymous(caller.origin));
+    Ok((set_cookie(&context, SESSION_COOKIE, "", Some(0)), response))
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Passwords {
+struct PasswordChange {
+    /// The current password.
+    #[schema(format = Password)]
     old: String,
+    /// The new password, with at least 12 characters.
+    #[schema(format = Password)]
     new: String,
 }
 
-/// Changes the caller's password, which ends all their sessions. A calling browser gets a new session.
+/// Change your password
+///
+/// This ends all your sessions. A calling browser gets a new session.
+#[utoipa::path(post, path = "/api/v1/session/password", operation_id = "change_password", tag = "session",
+    request_body = PasswordChange,
+    responses((status = 200, description = "The password was changed", body = SessionInfo)))]
 async fn change_password(
     State(context): AppState,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    SecretBody(Passwords { old, new }): SecretBody<Passwords>,
-) -> Result<Response, ApiError> {
+    SecretBody(PasswordChange { old, new }): SecretBody<PasswordChange>,
+) -> Result<(Option<SetCookie>, Json<SessionInfo>), ApiError> {
     let security = &context.security;
     let no_users = || {
         ApiError::new(
@@ -143,13 +172,11 @@ async fn change_password(
     let subject = format!("user {name}: password set");
     let change = Change::PutUser { name, verifier: Some(verifier), roles: None, disabled: None };
     security.administer(&caller, change, subject).await?;
-    let response = describe(&context, &caller)?;
-    Ok(match access::cookie(&headers, SESSION_COOKIE) {
-        Some(_) => {
-            with_cookie(&context, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None)
-        }
-        None => response,
-    })
+    let cookie = match access::cookie(&headers, SESSION_COOKIE) {
+        Some(_) => Some(set_cookie(&context, SESSION_COOKIE, &security.begin_session(&caller).await?, None)),
+        None => None,
+    };
+    Ok((cookie, describe(&context, &caller)))
 }
 
 fn provider(context: &HttpContext) -> Result<&Arc<Provider>, ApiError> {
@@ -173,11 +200,17 @@ fn console_page(requested: Option<&str>) -> &str {
     requested.filter(is_page).unwrap_or("/console/")
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 struct Destination {
+    /// The console page to open after the login.
     next: Option<String>,
 }
 
+/// Start single sign-on
+#[utoipa::path(get, path = "/api/v1/session/oidc", operation_id = "begin_sign_on", tag = "session",
+    params(Destination),
+    responses((status = 303, description = "A redirect to the identity provider")))]
 async fn begin_sign_on(
     State(context): AppState,
     QueryParams(Destination { next }): QueryParams<Destination>,
@@ -189,8 +222,8 @@ async fn begin_sign_on(
         ApiError::internal("the identity provider's authorization_endpoint is not a valid URL")
     })?;
     let cookie = format!("{secret}.{}", URL_SAFE_NO_PAD.encode(console_page(next.as_deref())));
-    let response = (StatusCode::SEE_OTHER, [(header::LOCATION, location)]).into_response();
-    Ok(with_cookie(&context, response, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S)))
+    let cookie = set_cookie(&context, SIGN_ON_COOKIE, &cookie, Some(SIGN_ON_MAX_S));
+    Ok((StatusCode::SEE_OTHER, [(header::LOCATION, location)], cookie).into_response())
 }
 
 #[derive(Deserialize)]
@@ -215,7 +248,7 @@ async fn finish_sign_on(
     let oidc_user = provider.finish_login(secret, &state, &code).await;
     let caller = access::sign_on(security, oidc_user, anonymous.origin, "single sign-on")?;
     let next = URL_SAFE_NO_PAD.decode(next).ok().and_then(|bytes| String::from_utf8(bytes).ok());
-    let response = Redirect::to(console_page(next.as_deref())).into_response();
-    let response = with_cookie(&context, response, SIGN_ON_COOKIE, "", Some(0));
-    Ok(with_cookie(&context, response, SESSION_COOKIE, &security.begin_session(&caller).await?, None))
+    let session = set_cookie(&context, SESSION_COOKIE, &security.begin_session(&caller).await?, None);
+    let redirect = Redirect::to(console_page(next.as_deref()));
+    Ok((set_cookie(&context, SIGN_ON_COOKIE, "", Some(0)), session, redirect).into_response())
 }

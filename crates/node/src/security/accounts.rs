@@ -1,7 +1,10 @@
-//! Users, roles and browser sessions as a single value, and the validated changes to it. This module performs
-//! no I/O and does not authorize the changes.
+//! Users, roles, API keys and browser sessions as a single value, and the validated changes to it. This
+//! module performs no I/O and does not authorize the changes.
 
-use super::verifier::Verifier;
+use super::{
+    api_key::{self, ApiKey},
+    verifier::Verifier,
+};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeMap, net::IpAddr, sync::Arc};
 use tollgate_config::limits;
@@ -90,6 +93,8 @@ pub enum Change {
     RemoveUser(String),
     PutRole(String, Vec<Grant>),
     RemoveRole(String),
+    CreateApiKey(String, Box<ApiKey>),
+    RevokeApiKey(String),
     /// Stores a session under the hash of its cookie, so that the stored rows and backups cannot be used to
     /// log in.
     BeginSession(String, Session),
@@ -114,7 +119,7 @@ pub enum AccountsError {
     Conflict(String),
 }
 
-/// All users, roles and sessions.
+/// All users, roles, API keys and sessions.
 #[derive(Clone, Default)]
 pub struct Accounts {
     /// The time of the last change; 0 before the first.
@@ -122,6 +127,7 @@ pub struct Accounts {
     pub users: BTreeMap<String, Arc<User>>,
     /// Stored roles, excluding the built-in ones.
     pub roles: BTreeMap<String, Vec<Grant>>,
+    pub api_keys: BTreeMap<String, Arc<ApiKey>>,
     pub sessions: BTreeMap<String, Session>,
     /// For each user, the addresses of successful password logins with the time each was first seen, oldest
     /// first.
@@ -130,6 +136,8 @@ pub struct Accounts {
     pub(crate) declared_roles: Vec<RoleDef>,
     /// A process-local counter that identifies this version of the accounts.
     pub(crate) generation: i64,
+    /// The time at which this generation began. API keys that had expired by then grant nothing.
+    pub(super) as_of_us: i64,
 }
 
 pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
@@ -187,6 +195,9 @@ impl Accounts {
             roles: of_kind(entries, "role/")
                 .map(|(name, grants)| (name, grants.unwrap_or_default()))
                 .collect(),
+            api_keys: of_kind(entries, "api-key/")
+                .filter_map(|(name, key)| Some((name, Arc::new(key?))))
+                .collect(),
             sessions: of_kind(entries, "session/")
                 .filter_map(|(key, session)| Some((key, session?)))
                 .collect(),
@@ -220,6 +231,7 @@ impl Accounts {
             |session| serde_json::json!(session),
             &mut changes,
         );
+        compare("api-key/", (&before.api_keys, &self.api_keys), |key| serde_json::json!(**key), &mut changes);
         let addresses = (&before.login_addresses, &self.login_addresses);
         compare("addresses/", addresses, |addresses| serde_json::json!(addresses), &mut changes);
         changes
@@ -228,6 +240,11 @@ impl Accounts {
     /// Returns an identity that is bound to the user who currently has this name.
     pub(super) fn identity(&self, name: &str, group_roles: Option<Vec<String>>) -> Identity {
         Identity { name: name.to_string(), user_id: self.users.get(name).map(|user| user.id), group_roles }
+    }
+
+    /// Returns the API key that has the user name `user`.
+    pub(super) fn api_key(&self, user: &str) -> Option<&ApiKey> {
+        self.api_keys.get(user.strip_prefix(api_key::USER_PREFIX)?).map(|key| &**key)
     }
 
     pub(super) fn is_login_address(&self, name: &str, address: IpAddr) -> bool {
@@ -293,6 +310,11 @@ impl Accounts {
     /// Single sign-on never maps to a user with a password, because a different person may be named `admin`
     /// at the identity provider.
     pub(super) fn privileges_of(&self, identity: &Identity) -> Option<Privileges> {
+        if let Some(key) = self.api_key(&identity.name) {
+            // Only a login with the secret yields the ID, so a certificate or task cannot act as a key.
+            let is_valid = identity.user_id == Some(key.id) && !key.is_expired(self.as_of_us);
+            return is_valid.then(|| self.privileges_of_roles(key.roles.clone()));
+        }
         let user = self.users.get(&identity.name);
         if identity.user_id.is_some() && identity.user_id != user.map(|user| user.id) {
             return None;
@@ -304,8 +326,12 @@ impl Accounts {
             (None, Some(roles)) if !roles.is_empty() => roles.clone(),
             _ => return None,
         };
+        Some(self.privileges_of_roles(roles))
+    }
+
+    fn privileges_of_roles(&self, roles: Vec<String>) -> Privileges {
         let grants: Vec<Grant> = roles.iter().filter_map(|role| self.grants_of(role)).flatten().collect();
-        Some(Privileges::new(roles, grants))
+        Privileges::new(roles, grants)
     }
 
     /// Returns whether an administrator can log in. Schema roles are ignored, because `DROP ROLE` bypasses
@@ -331,6 +357,7 @@ impl Accounts {
         is_auth_disabled: bool,
         now_us: i64,
     ) -> Result<Accounts, AccountsError> {
+        let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
         let mut next = self.clone();
         next.sessions.retain(|_, session| !session.is_expired(now_us));
         match change {
@@ -340,6 +367,14 @@ impl Accounts {
             Change::RemoveUser(name) => next.remove_user(&name)?,
             Change::PutRole(name, grants) => next.put_role(name, grants)?,
             Change::RemoveRole(name) => next.remove_role(&name)?,
+            Change::CreateApiKey(..) if is_auth_disabled => {
+                return conflict(
+                    "authentication is disabled, so an API key would have no effect; first create an \
+                     administrator with `tollgate user add`",
+                );
+            }
+            Change::CreateApiKey(name, key) => next.create_api_key(name, *key)?,
+            Change::RevokeApiKey(name) => next.revoke_api_key(&name)?,
             Change::BeginSession(key, session) => next.begin_session(key, session),
             Change::ExtendSession { key, idle_end_us } => {
                 next.sessions.entry(key).and_modify(|session| session.idle_end_us = idle_end_us);
@@ -347,11 +382,11 @@ impl Accounts {
             Change::EndSession(key) => drop(next.sessions.remove(&key)),
             Change::AddLoginAddresses(logins) => next.add_login_addresses(logins, now_us),
         }
-        let conflict = |text: &str| Err(AccountsError::Conflict(text.to_string()));
-        let count = |accounts: &Accounts| accounts.users.len() + accounts.roles.len();
+        let count =
+            |accounts: &Accounts| accounts.users.len() + accounts.roles.len() + accounts.api_keys.len();
         if count(&next) > count(self).max(limits::ACCOUNTS_MAX) {
             conflict(&format!(
-                "the limit of {} users and roles has been reached; remove unused ones",
+                "the limit of {} users, roles and API keys has been reached; remove unused ones",
                 limits::ACCOUNTS_MAX
             ))
         } else if next.has_administrator() {
@@ -382,6 +417,16 @@ impl Accounts {
         }
     }
 
+    /// Returns `roles` sorted and without duplicates. Fails if a role does not exist.
+    fn checked_roles(&self, mut roles: Vec<String>) -> Result<Vec<String>, AccountsError> {
+        roles.sort();
+        roles.dedup();
+        check_count("roles", roles.len())?;
+        let Some(role) = roles.iter().find(|role| self.grants_of(role).is_none()) else { return Ok(roles) };
+        let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
+        Err(AccountsError::Invalid("roles", format!("unknown role {role:.80}; available roles: {known}")))
+    }
+
     fn put_user(
         &mut self,
         name: String,
@@ -394,17 +439,7 @@ impl Accounts {
         // Every change increases the version, so no earlier user had this ID.
         let user =
             self.stored_user(&name)?.cloned().unwrap_or(User { id: self.version + 1, ..User::default() });
-        let mut roles = roles.unwrap_or(user.roles);
-        roles.sort();
-        roles.dedup();
-        check_count("roles", roles.len())?;
-        if let Some(role) = roles.iter().find(|role| self.grants_of(role).is_none()) {
-            let known = self.role_names().take(30).collect::<Vec<_>>().join(", ");
-            return Err(AccountsError::Invalid(
-                "roles",
-                format!("unknown role {role:.80}; available roles: {known}"),
-            ));
-        }
+        let roles = self.checked_roles(roles.unwrap_or(user.roles))?;
         let disabled = disabled.unwrap_or(user.disabled);
         if verifier.is_some() || disabled {
             self.sessions.retain(|_, session| session.identity.name != name);
@@ -464,12 +499,35 @@ impl Accounts {
                 None => AccountsError::Unknown(format!("unknown role {name:.80}")),
             });
         }
-        match self.users.iter().find(|(_, user)| user.roles.iter().any(|role| role == name)) {
-            Some((user, _)) => {
-                Err(AccountsError::Conflict(format!("user {user} has the role {name}; revoke it first")))
-            }
-            None => Ok(()),
+        let has_role = |roles: &[String]| roles.iter().any(|role| role == name);
+        if let Some((user, _)) = self.users.iter().find(|(_, user)| has_role(&user.roles)) {
+            Err(AccountsError::Conflict(format!("user {user} has the role {name}; revoke it first")))
+        } else if let Some((key, _)) = self.api_keys.iter().find(|(_, key)| has_role(&key.roles)) {
+            Err(AccountsError::Conflict(format!("API key {key} has the role {name}; revoke the key first")))
+        } else {
+            Ok(())
         }
+    }
+
+    fn create_api_key(&mut self, name: String, key: ApiKey) -> Result<(), AccountsError> {
+        if self.api_keys.contains_key(&name) {
+            let reason = format!("API key {name} already exists; choose another name, or revoke it first");
+            return Err(AccountsError::Conflict(reason));
+        }
+        if key.roles.is_empty() {
+            return Err(AccountsError::Invalid("roles", "an API key needs at least one role".to_string()));
+        }
+        let key = ApiKey { id: self.version + 1, roles: self.checked_roles(key.roles)?, ..key };
+        self.api_keys.insert(name, Arc::new(key));
+        Ok(())
+    }
+
+    fn revoke_api_key(&mut self, name: &str) -> Result<(), AccountsError> {
+        api_key::check_name(name)?;
+        self.api_keys.remove(name).map(drop).ok_or_else(|| {
+            let hint = did_you_mean(name, self.api_keys.keys().map(String::as_str));
+            AccountsError::Unknown(format!("unknown API key {name}{hint}"))
+        })
     }
 
     fn begin_session(&mut self, key: String, session: Session) {
@@ -504,6 +562,18 @@ mod tests {
         Change::PutUser { name: name.into(), verifier, roles: Some(roles.collect()), disabled: None }
     }
 
+    fn key(roles: &[&str]) -> Change {
+        let key = ApiKey {
+            id: 0,
+            roles: roles.iter().map(|role| role.to_string()).collect(),
+            created_by: "ann".into(),
+            created_us: 0,
+            expires_us: Some(10),
+            verifier: VERIFIER.clone(),
+        };
+        Change::CreateApiKey("ci".into(), key.into())
+    }
+
     fn session(key: &str, name: &str, idle_end_us: i64) -> Change {
         let identity = Identity { name: name.into(), user_id: None, group_roles: None };
         Change::BeginSession(
@@ -529,6 +599,12 @@ mod tests {
             (vec![ann(), Change::RemoveUser("anne".into())], "did you mean"),
             (vec![user("a:b", &["admin"], true)], "a name must start"),
             (vec![user("ann", &["boss"], true)], "unknown role boss; available roles: admin"),
+            (vec![key(&["admin"])], "first create an administrator"),
+            (vec![ann(), key(&[])], "at least one role"),
+            (vec![ann(), key(&["boss"])], "unknown role boss"),
+            (vec![ann(), key(&["monitor"]), key(&["admin"])], "already exists"),
+            (vec![ann(), key(&["admin"]), Change::RemoveUser("ann".into())], "would be left"),
+            (vec![ann(), role("r"), key(&["r"]), Change::RemoveRole("r".into())], "ci has the role"),
             (vec![role("Admin")], "built in"),
             (vec![role("gate"), role("GATE")], "already exists"),
             (vec![Change::RemoveRole("admin".into())], "built in"),
@@ -541,6 +617,17 @@ mod tests {
             assert!(error.contains(part), "{error}");
         }
         assert!(check_password("eleven char").is_err() && check_password("twelve chars").is_ok());
+    }
+
+    #[test]
+    fn api_key_grants_nothing_by_name_alone_or_after_expiry() {
+        let accounts = apply_all([user("ann", &["admin"], true), key(&["monitor"])]).unwrap();
+        let by_name = accounts.identity("api-key/ci", None);
+        assert!(accounts.privileges_of(&by_name).is_none());
+        let logged_in = Identity { user_id: Some(accounts.api_keys["ci"].id), ..by_name };
+        let is_valid =
+            |as_of_us| Accounts { as_of_us, ..accounts.clone() }.privileges_of(&logged_in).is_some();
+        assert_eq!([9, 10].map(is_valid), [true, false]);
     }
 
     #[test]

@@ -4,6 +4,7 @@
 use super::{
     Security,
     accounts::Identity,
+    api_key,
     audit::{Kind, Origin},
     subject,
 };
@@ -253,6 +254,9 @@ impl Caller {
         self.security.denials.fetch_add(1, Ordering::Relaxed);
         self.audit(Kind::Refusal, &action);
         PermissionDenied(match self.name() {
+            Some(key) if !self.is_admitted() && self.is_api_key() => {
+                format!("{key} is revoked or has expired")
+            }
             Some(user) if !self.is_admitted() => format!("user {user} is disabled or removed"),
             Some(user) => {
                 format!("user {user} may not {action}: requires {need} (see docs/operations/security.md)")
@@ -267,6 +271,15 @@ impl Caller {
             true => Ok(()),
             false => Err(self.deny(action, format_args!("a role with {permission}"))),
         }
+    }
+
+    fn is_api_key(&self) -> bool {
+        self.name().is_some_and(|name| name.starts_with(api_key::USER_PREFIX))
+    }
+
+    /// Fails if the caller is an API key. A key must not create credentials that outlive its revocation.
+    pub(super) fn require_user(&self, action: &str) -> Result<(), PermissionDenied> {
+        if self.is_api_key() { Err(self.deny(action, "a user login instead of an API key")) } else { Ok(()) }
     }
 
     /// Fails unless the caller may call the procedure. Records audited calls.

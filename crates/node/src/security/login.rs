@@ -1,9 +1,10 @@
-//! Authentication by password, certificate, single sign-on or session cookie. A successful login produces a
-//! [`Caller`]. Both successes and failures are recorded in the audit log.
+//! Authentication by password, API key, certificate, single sign-on or session cookie. A successful login
+//! produces a [`Caller`]. Both successes and failures are recorded in the audit log.
 
 use super::{
-    Caller, ChangeError, Security,
+    Caller, ChangeError, REFRESH_EVERY, Security,
     accounts::{Change, Identity, Session, UserId, check_name},
+    api_key::{self, ApiKey},
     audit::{Kind, Origin},
     lockout::{Attempt, AttemptOutcome},
     random_secret,
@@ -127,6 +128,7 @@ impl Security {
         let decoy = ScramKeys::decoy(hash, &self.salt_seed(name));
         let accounts = self.accounts();
         let verifier = accounts.users.get(name).and_then(|user| user.verifier.as_ref());
+        let verifier = verifier.or_else(|| Some(&accounts.api_key(name)?.verifier));
         verifier.map_or(decoy, |verifier| verifier.scram(hash).clone())
     }
 
@@ -142,7 +144,7 @@ impl Security {
         (exchange.step(&authenticator, message), authenticator.outcome.take())
     }
 
-    /// Authenticates a user by password.
+    /// Authenticates a user by password. An API key is the password of its user name.
     ///
     /// # Errors
     ///
@@ -155,6 +157,13 @@ impl Security {
         origin: Origin,
     ) -> Result<Caller, LoginError> {
         let (accounts, now_us) = (self.accounts(), clock::wall_us());
+        if name.starts_with(api_key::USER_PREFIX) {
+            let key = accounts.api_key(name).filter(|key| match proof {
+                PasswordProof::Password(hash) => key.verifier.accepts(&hash),
+                PasswordProof::Scram { is_valid } => is_valid,
+            });
+            return self.admit_api_key(name, key, origin).map_err(|_| LoginError::Credentials);
+        }
         let user = accounts.users.get(name);
         let is_valid = || match (user.and_then(|user| user.verifier.as_ref()), proof) {
             (None, _) => false,
@@ -186,6 +195,49 @@ impl Security {
         Err(error)
     }
 
+    /// Authenticates an API key that was sent as a bearer token. A failure is delayed, which gives a new key
+    /// time to reach a follower.
+    pub async fn log_in_with_api_key(
+        self: &Arc<Self>,
+        secret: &str,
+        origin: Origin,
+    ) -> Result<Caller, LoginError> {
+        let (user, hash) = (api_key::user_name(secret).unwrap_or_default(), PasswordHash::of(secret));
+        let login = async {
+            loop {
+                let changed = self.changed.notified();
+                if let Some(key) = self.accounts().api_key(&user).filter(|key| key.verifier.accepts(&hash)) {
+                    return self.admit_api_key(&user, Some(key), origin);
+                }
+                changed.await;
+            }
+        };
+        let outcome = tokio::time::timeout(2 * REFRESH_EVERY, login).await;
+        outcome.unwrap_or_else(|_| self.admit_api_key(&user, None, origin))
+    }
+
+    /// Completes a login with an API key. `verified` is `None` if the secret was wrong. Keys cannot be
+    /// guessed, so a lockout would only let an attacker disable a service.
+    fn admit_api_key(
+        self: &Arc<Self>,
+        user: &str,
+        verified: Option<&ApiKey>,
+        origin: Origin,
+    ) -> Result<Caller, LoginError> {
+        if verified.is_some_and(|key| key.is_expired(clock::wall_us())) {
+            return Err(self.reject_login(user, origin, "the API key has expired; create a new one"));
+        }
+        let identity =
+            verified.map(|key| Identity { name: user.to_string(), user_id: Some(key.id), group_roles: None });
+        match identity.and_then(|identity| self.caller(identity, origin)) {
+            Some(caller) => Ok(self.audit_login(caller, "API key")),
+            None => {
+                let user = if self.accounts().api_key(user).is_some() { user } else { "" };
+                Err(self.reject_login(user, origin, "the API key is invalid or has been revoked"))
+            }
+        }
+    }
+
     /// Verifies a password. The slow key derivation is acceptable on the network thread, because correct
     /// passwords are cached and the lockout limits wrong ones.
     fn accepts(&self, name: &str, verifier: &Verifier, given: &PasswordHash) -> bool {
@@ -194,7 +246,7 @@ impl Security {
             PasswordHash::Sha256(hash) => hash,
         };
         let digest =
-            Hash::Sha256.hmac(self.secret.as_bytes(), &[&verifier.scram(Hash::Sha256).server_key, hash]);
+            Hash::Sha256.hmac(self.secret.as_bytes(), &[verifier.scram(Hash::Sha256).server_key(), hash]);
         let mut verified = self.verified_passwords.lock();
         if verified.get(name).is_some_and(|known| known.ct_eq(&digest).into()) {
             return true;
@@ -270,6 +322,7 @@ impl Security {
     ///
     /// Panics if `caller` is anonymous.
     pub async fn begin_session(&self, caller: &Caller) -> Result<String, ChangeError> {
+        caller.require_user("start a browser session")?;
         let identity = caller.identity.as_deref().expect("the caller is authenticated").clone();
         let (config, now_us) = (&self.config.security, clock::wall_us());
         let [idle_end_us, end_us] =

@@ -4,6 +4,7 @@
 //! In reading order:
 //! - [`verifier`]: stored password verifiers.
 //! - [`accounts`]: users, roles and sessions as plain data.
+//! - [`api_key`]: revocable credentials for services.
 //! - `lockout`: lockout after failed logins.
 //! - `login` authenticates a client as a `caller`.
 //! - [`sasl`]: password authentication exchanges.
@@ -14,6 +15,7 @@
 //! and is independent of client protocols.
 
 pub mod accounts;
+pub mod api_key;
 pub mod audit;
 mod backlog;
 mod caller;
@@ -44,13 +46,14 @@ use crate::{
 };
 use accounts::{Accounts, AccountsError, Change, Identity, User};
 use anyhow::{Context, Result, ensure};
+use api_key::ApiKey;
 use audit::{Audit, Kind};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use lockout::LoginAttempts;
 use oidc::Provider;
 use parking_lot::{Mutex, RwLock};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, LazyLock,
         atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
@@ -80,6 +83,8 @@ use verifier::{Hash, Verifier};
 
 /// Polling interval for account changes, which determines how long a follower takes to notice one.
 const REFRESH_EVERY: Duration = Duration::from_millis(200);
+/// Maximum interval between checks for expired API keys, which bounds the delay after a clock adjustment.
+const EXPIRY_CHECK_EVERY_US: u64 = 1_000_000;
 /// Maximum attempts for a change that conflicts with a newer version of the accounts.
 const CHANGE_TRIES: usize = 5;
 /// The name of the account entry that stores the replicated configuration.
@@ -102,7 +107,7 @@ pub enum ChangeError {
 }
 
 /// The security settings and counters reported to operators.
-#[derive(Clone, Copy, Debug, serde::Serialize)]
+#[derive(Clone, Copy, Debug, serde::Serialize, utoipa::ToSchema)]
 pub struct SecurityStatus {
     pub login_required: bool,
     pub tls: bool,
@@ -267,13 +272,43 @@ impl Security {
                  (see `tollgate role list`)"
             );
         }
-        let accounts = Accounts { declared_roles, generation: current.generation + 1, ..accounts };
-        let has_users = !accounts.users.is_empty() || self.config.has_sign_on();
+        let has_users =
+            !accounts.users.is_empty() || !accounts.api_keys.is_empty() || self.config.has_sign_on();
         self.is_auth_disabled
             .store(!has_users && exposure::may_disable_auth(&self.config), Ordering::Release);
+        self.begin_generation(&mut current, Accounts { declared_roles, ..accounts });
+    }
+
+    /// Replaces the accounts, which makes every caller recompute its privileges.
+    fn begin_generation(&self, current: &mut Arc<Accounts>, accounts: Accounts) {
+        let accounts =
+            Accounts { generation: current.generation + 1, as_of_us: clock::wall_us(), ..accounts };
         self.generation.store(accounts.generation, Ordering::Release);
         *current = Arc::new(accounts);
         self.changed.notify_waiters();
+    }
+
+    /// Begins a generation whenever an API key expires, so that expiry acts like a revocation and calls need
+    /// not read the clock.
+    async fn expire_api_keys(&self) {
+        loop {
+            let changed = self.changed.notified();
+            let (accounts, now_us) = (self.accounts(), clock::wall_us());
+            let valid = accounts.api_keys.values().filter(|key| !key.is_expired(accounts.as_of_us));
+            let next_us = valid.filter_map(|key| key.expires_us).min();
+            match next_us {
+                None => changed.await,
+                Some(next_us) if next_us > now_us => {
+                    let wait = Duration::from_micros(next_us.abs_diff(now_us).min(EXPIRY_CHECK_EVERY_US));
+                    let _ = tokio::time::timeout(wait, changed).await;
+                }
+                Some(_) => {
+                    let mut current = self.accounts.write();
+                    let unchanged = Accounts::clone(&current);
+                    self.begin_generation(&mut current, unchanged);
+                }
+            }
+        }
     }
 
     /// Reloads the accounts if they have changed.
@@ -361,13 +396,35 @@ impl Security {
         (accounts.generation, privileges)
     }
 
-    /// Changes a user or a role, and writes the audit event in the same transaction.
+    /// Creates an API key. Returns its description and the key itself, which is not stored.
+    pub async fn create_api_key(
+        &self,
+        caller: &Caller,
+        name: &str,
+        roles: BTreeSet<String>,
+        expires_us: Option<i64>,
+    ) -> Result<(ApiKey, String), ChangeError> {
+        api_key::check_name(name)?;
+        let secret = api_key::encode(name, clock::secret());
+        let task =
+            tokio::task::spawn_blocking(|| (Verifier::for_random_secret(&secret, &clock::secret()), secret));
+        let (verifier, secret) = task.await.map_err(|_| CallError::from(AdmissionError::Stopping))?;
+        let (roles, created_by) = (Vec::from_iter(roles), caller.author(None).unwrap_or_default());
+        let expiry = expires_us.map_or("never".to_string(), tollgate_rules::model::iso);
+        let subject = format!("API key {name}: created, roles [{}], expires {expiry}", roles.join(", "));
+        let key = ApiKey { id: 0, roles, created_by, created_us: clock::wall_us(), expires_us, verifier };
+        self.administer(caller, Change::CreateApiKey(name.to_string(), key.clone().into()), subject).await?;
+        Ok((key, secret))
+    }
+
+    /// Changes a user, a role or an API key, and writes the audit event in the same transaction.
     pub async fn administer(
         &self,
         caller: &Caller,
         change: Change,
         subject: String,
     ) -> Result<(), ChangeError> {
+        caller.require_user("change users, roles or API keys")?;
         let guard = self.change_lock.lock().await;
         caller.check_revoked()?;
         let parts = subject::split(&subject::redact(subject));
@@ -442,7 +499,7 @@ impl Security {
                 self.refresh().await;
             }
         };
-        tokio::join!(follow, self.audit.write_all(&self, cluster.as_deref()));
+        tokio::join!(follow, self.expire_api_keys(), self.audit.write_all(&self, cluster.as_deref()));
     }
 
     /// Records the shutdown and flushes the audit log.

@@ -190,7 +190,7 @@ impl Provider {
 
     async fn verify(self: &Arc<Self>, token: &str) -> Result<Json, SignOnError> {
         let OidcConfig { issuer, client_id, .. } = &self.config;
-        let expected = ExpectedClaims { issuer, audience: client_id, now_s: clock::system_us() as f64 / 1e6 };
+        let expected = ExpectedClaims { issuer, audience: client_id };
         let mut claims = token::verify(token, &self.discover().await?.keys, expected);
         if claims == Err(TokenError::Signature) {
             // The provider may have a new key.
@@ -206,16 +206,19 @@ impl Provider {
         if user_claim == "email" && !is_verified {
             return Err(SignOnError::Refused("the provider has not verified the user's email".to_string()));
         }
-        let missing_claim = || {
+        let invalid = |claim: &str, setting: &str| {
             SignOnError::Refused(format!(
-                "the token has no {user_claim} claim; check security.oidc.user_claim"
+                "{}; check security.oidc.{setting}",
+                TokenError::Claim(claim.into())
             ))
         };
-        let name = claims[user_claim].as_str().ok_or_else(missing_claim)?.to_string();
-        Ok(OidcUser {
-            name,
-            groups: token::claim_strings(&claims[groups_claim]).map(str::to_string).collect(),
-        })
+        let name = claims[user_claim].as_str().ok_or_else(|| invalid(user_claim, "user_claim"))?.to_string();
+        let groups = match &claims[groups_claim] {
+            Json::Null => Vec::new(),
+            Json::String(group) => vec![group.clone()],
+            groups => Vec::deserialize(groups).map_err(|_| invalid(groups_claim, "groups_claim"))?,
+        };
+        Ok(OidcUser { name, groups })
     }
 
     /// Returns the provider's metadata and keys. Falls back to the cache if a refresh fails or hangs.
@@ -274,7 +277,7 @@ impl Provider {
             discovery.issuer
         );
         let keys: KeySet = self.fetch_json(request("GET", &discovery.jwks_uri)?, &[200]).await?;
-        ensure!(!keys.is_empty(), "{} returned no keys", discovery.jwks_uri);
+        ensure!(!keys.is_empty(), "{} returned no supported signing keys", discovery.jwks_uri);
         Ok(Discovery { keys, ..discovery })
     }
 
@@ -318,6 +321,19 @@ mod tests {
         assert!(Arc::ptr_eq(&provider.discover().await.unwrap(), &cached));
         set_age(STALE_KEYS_AGE_MAX);
         assert!(provider.discover().await.is_err());
+    }
+
+    #[test]
+    fn groups_must_be_strings() {
+        let provider = provider("http://localhost".to_string());
+        let count = |claim: Json| {
+            provider
+                .user_from_claims(&json!({ "email": "a@b", "groups": claim }))
+                .ok()
+                .map(|it| it.groups.len())
+        };
+        assert_eq!([Json::Null, json!("a"), json!(["a", "b"])].map(count), [0, 1, 2].map(Some));
+        assert_eq!([json!(7), json!(["a", 7]), json!({ "a": true })].map(count), [None; 3]);
     }
 
     #[test]

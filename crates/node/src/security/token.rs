@@ -1,21 +1,26 @@
-//! Verification of OpenID Connect JWTs (RFC 7519) against a JSON Web Key Set (RFC 7517). Only RS256 and ES256
-//! are supported. The algorithm must match the key type, which prevents algorithm confusion attacks.
+//! Verification of OpenID Connect JWTs against a JSON Web Key Set, using `jsonwebtoken` with ring as its
+//! crypto provider. The key determines the allowed algorithms, which prevents algorithm confusion attacks.
 
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents, UnparsedPublicKey,
+use jsonwebtoken::{
+    Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Validation,
+    crypto::{CryptoProvider, JwtVerifier, KeyUtils},
+    errors::{Error, ErrorKind},
+    jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse},
+    signature::{Error as SignatureError, Verifier},
 };
-use serde::Deserialize;
-use serde_json::Value as Json;
+use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
+use serde::{Deserialize, Deserializer};
+use serde_json::{Value as Json, value::RawValue};
 
 /// Maximum token size. Tokens can hold long group lists, and proxies forward headers up to about this size.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// Allowed clock skew between this node and the provider, in seconds.
-const LEEWAY_S: f64 = 60.0;
+const LEEWAY_S: u64 = 60;
 
-/// The key set that a provider publishes at its `jwks_uri`.
+/// The signing keys that a provider publishes at its `jwks_uri`.
 #[derive(Default, Deserialize)]
 pub struct KeySet {
+    #[serde(deserialize_with = "usable_keys")]
     keys: Vec<Key>,
 }
 
@@ -25,23 +30,35 @@ impl KeySet {
     }
 }
 
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Key {
-    kid: Option<String>,
-    kty: String,
-    crv: String,
-    n: String,
-    e: String,
-    x: String,
-    y: String,
+/// Skips keys that are malformed or unsupported (RFC 7517, section 5).
+fn usable_keys<'de, D: Deserializer<'de>>(input: D) -> Result<Vec<Key>, D::Error> {
+    let keys = Vec::<Box<RawValue>>::deserialize(input)?;
+    Ok(keys.iter().filter_map(|key| Key::new(serde_json::from_str(key.get()).ok()?)).collect())
 }
 
-#[derive(Deserialize)]
-struct Header {
-    alg: String,
-    kid: Option<String>,
-    crit: Option<Json>,
+struct Key {
+    id: Option<String>,
+    algorithms: Vec<Algorithm>,
+    key: DecodingKey,
+}
+
+impl Key {
+    /// Returns `None` unless `jwk` is a public key for a supported signature algorithm.
+    fn new(jwk: Jwk) -> Option<Key> {
+        use {AlgorithmParameters as Type, EllipticCurve::*};
+        let mut algorithms = match &jwk.algorithm {
+            Type::RSA(_) => AlgorithmFamily::Rsa.algorithms().to_vec(),
+            Type::EllipticCurve(key) if key.curve == P256 => vec![Algorithm::ES256],
+            Type::EllipticCurve(key) if key.curve == P384 => vec![Algorithm::ES384],
+            Type::OctetKeyPair(key) if key.curve == Ed25519 => vec![Algorithm::EdDSA],
+            _ => return None,
+        };
+        let (key, common) = (DecodingKey::from_jwk(&jwk).ok()?, jwk.common);
+        algorithms.retain(|&algorithm| common.key_algorithm.is_none_or(|only| only == algorithm.into()));
+        let is_for_signatures = common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature)
+            && common.key_operations.is_none_or(|all| all.contains(&KeyOperations::Verify));
+        (is_for_signatures && !algorithms.is_empty()).then_some(Key { id: common.key_id, algorithms, key })
+    }
 }
 
 /// The values that a token's claims are validated against.
@@ -49,17 +66,19 @@ struct Header {
 pub struct ExpectedClaims<'a> {
     pub issuer: &'a str,
     pub audience: &'a str,
-    /// The current time, in seconds since the Unix epoch.
-    pub now_s: f64,
 }
 
 /// The reason a token was rejected. The messages never include token contents.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    #[error("the token is not a signed JWT")]
+    #[error(
+        "the token is not a well-formed JWT signed with RS256/384/512, PS256/384/512, ES256/384 or EdDSA"
+    )]
     Malformed,
-    #[error("the token has no valid RS256 or ES256 signature from the provider")]
+    #[error("the token has no valid signature from the provider")]
     Signature,
+    #[error("the token's {0} claim is missing or has the wrong type")]
+    Claim(String),
     #[error("the token's issuer does not match security.oidc.issuer")]
     Issuer,
     #[error("the token's audience does not match security.oidc.client_id")]
@@ -68,54 +87,148 @@ pub enum TokenError {
     Time,
 }
 
-fn decode_base64(text: &str) -> Option<Vec<u8>> {
-    URL_SAFE_NO_PAD.decode(text).ok()
-}
-
-impl Key {
-    fn verify_signature(&self, algorithm: &str, message: &[u8], signature: &[u8]) -> Option<()> {
-        match (algorithm, self.kty.as_str(), self.crv.as_str()) {
-            ("RS256", "RSA", _) => {
-                let key = RsaPublicKeyComponents { n: decode_base64(&self.n)?, e: decode_base64(&self.e)? };
-                key.verify(&RSA_PKCS1_2048_8192_SHA256, message, signature).ok()
+impl From<Error> for TokenError {
+    fn from(error: Error) -> TokenError {
+        match error.into_kind() {
+            ErrorKind::InvalidSignature => TokenError::Signature,
+            ErrorKind::MissingRequiredClaim(name) | ErrorKind::InvalidClaimFormat(name) => {
+                TokenError::Claim(name)
             }
-            ("ES256", "EC", "P-256") => {
-                let point = [vec![4], decode_base64(&self.x)?, decode_base64(&self.y)?].concat();
-                UnparsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).verify(message, signature).ok()
-            }
-            _ => None,
+            ErrorKind::InvalidIssuer => TokenError::Issuer,
+            ErrorKind::InvalidAudience => TokenError::Audience,
+            ErrorKind::ExpiredSignature | ErrorKind::ImmatureSignature => TokenError::Time,
+            _ => TokenError::Malformed,
         }
     }
 }
 
 /// Verifies a token's signature, issuer, audience and validity period, and returns its claims.
 pub fn verify(token: &str, keys: &KeySet, expected: ExpectedClaims<'_>) -> Result<Json, TokenError> {
-    let parts = || {
-        let (signed, signature) = token.rsplit_once('.').filter(|_| token.len() <= TOKEN_BYTES_MAX)?;
-        let (header, claims) = signed.split_once('.')?;
-        let header: Header = serde_json::from_slice(&decode_base64(header)?).ok()?;
-        header.crit.is_none().then_some((header, decode_base64(claims)?, signed, decode_base64(signature)?))
-    };
-    let (header, claims, signed, signature) = parts().ok_or(TokenError::Malformed)?;
-    let mut candidates = keys.keys.iter().filter(|key| header.kid.is_none() || key.kid == header.kid);
-    candidates
-        .find_map(|key| key.verify_signature(&header.alg, signed.as_bytes(), &signature))
-        .ok_or(TokenError::Signature)?;
-    let claims: Json = serde_json::from_slice(&claims).map_err(|_| TokenError::Malformed)?;
-    let has_expired = claims["exp"].as_f64().is_none_or(|end_s| expected.now_s >= end_s + LEEWAY_S);
-    let is_early = claims["nbf"].as_f64().is_some_and(|begin_s| expected.now_s < begin_s - LEEWAY_S);
-    if claims["iss"] != expected.issuer {
-        Err(TokenError::Issuer)
-    } else if !claim_strings(&claims["aud"]).any(|audience| audience == expected.audience) {
-        Err(TokenError::Audience)
-    } else if has_expired || is_early {
-        Err(TokenError::Time)
-    } else {
-        Ok(claims)
+    if token.len() > TOKEN_BYTES_MAX {
+        return Err(TokenError::Malformed);
+    }
+    // This fails only if a provider is already installed.
+    let _ = RING.install_default();
+    let header = jsonwebtoken::decode_header(token)?;
+    let mut validation = Validation { leeway: LEEWAY_S, validate_nbf: true, ..Validation::new(header.alg) };
+    validation.set_required_spec_claims(&["iss", "aud", "exp"]);
+    validation.set_issuer(&[expected.issuer]);
+    validation.set_audience(&[expected.audience]);
+    keys.keys
+        .iter()
+        .filter(|key| key.algorithms.contains(&header.alg) && (header.kid.is_none() || key.id == header.kid))
+        .map(|key| check_types(jsonwebtoken::decode(token, &key.key, &validation)?.claims))
+        .find(|outcome| *outcome != Err(TokenError::Signature))
+        .unwrap_or(Err(TokenError::Signature))
+}
+
+/// Checks the registered claims (RFC 7519, section 4.1) whose types the library does not enforce.
+fn check_types(claims: Json) -> Result<Json, TokenError> {
+    let checks = [
+        ("iss", claims["iss"].is_string()),
+        ("sub", claims.get("sub").is_none_or(Json::is_string)),
+        ("jti", claims.get("jti").is_none_or(Json::is_string)),
+        ("iat", claims.get("iat").is_none_or(Json::is_number)),
+    ];
+    match checks.into_iter().find(|(_, is_valid)| !is_valid) {
+        Some((name, _)) => Err(TokenError::Claim(name.to_string())),
+        None => Ok(claims),
     }
 }
 
-/// Returns the values of a claim that is a string or an array of strings.
-pub(super) fn claim_strings(claim: &Json) -> impl Iterator<Item = &str> {
-    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice).iter().filter_map(Json::as_str)
+static RING: CryptoProvider = CryptoProvider {
+    signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
+    verifier_factory: |&algorithm, key| Ok(Box::new(RingVerifier { algorithm, key: key.clone() })),
+    key_utils: KeyUtils::new_unimplemented(),
+};
+
+struct RingVerifier {
+    algorithm: Algorithm,
+    key: DecodingKey,
+}
+
+impl JwtVerifier for RingVerifier {
+    fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+}
+
+impl Verifier<Vec<u8>> for RingVerifier {
+    fn verify(&self, message: &[u8], given: &Vec<u8>) -> Result<(), SignatureError> {
+        let rsa = |parameters| {
+            let DecodingKeyKind::RsaModulusExponent { n, e } = self.key.kind() else { return None };
+            // Some providers publish integers with a leading zero byte, which ring rejects.
+            let [n, e] = [n, e].map(|bytes| &bytes[bytes.iter().take_while(|byte| **byte == 0).count()..]);
+            RsaPublicKeyComponents { n, e }.verify(parameters, message, given).ok()
+        };
+        let curve = |algorithm: &'static dyn signature::VerificationAlgorithm| {
+            UnparsedPublicKey::new(algorithm, self.key.try_get_as_bytes().ok()?).verify(message, given).ok()
+        };
+        let verified = match self.algorithm {
+            Algorithm::RS256 => rsa(&signature::RSA_PKCS1_2048_8192_SHA256),
+            Algorithm::RS384 => rsa(&signature::RSA_PKCS1_2048_8192_SHA384),
+            Algorithm::RS512 => rsa(&signature::RSA_PKCS1_2048_8192_SHA512),
+            Algorithm::PS256 => rsa(&signature::RSA_PSS_2048_8192_SHA256),
+            Algorithm::PS384 => rsa(&signature::RSA_PSS_2048_8192_SHA384),
+            Algorithm::PS512 => rsa(&signature::RSA_PSS_2048_8192_SHA512),
+            Algorithm::ES256 => curve(&signature::ECDSA_P256_SHA256_FIXED),
+            Algorithm::ES384 => curve(&signature::ECDSA_P384_SHA384_FIXED),
+            Algorithm::EdDSA => curve(&signature::ED25519),
+            _ => None,
+        };
+        verified.ok_or_else(SignatureError::new)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+    use ring::signature::{Ed25519KeyPair, KeyPair};
+    use serde_json::json;
+
+    /// Verifies a valid token after setting one member of its `key`, `header` or `claims`.
+    fn verify_with(part: &str, name: &str, value: Json) -> Result<(), TokenError> {
+        let pair = Ed25519KeyPair::from_seed_unchecked(&[7; 32]).unwrap();
+        let mut parts = json!({
+            "key": { "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode(pair.public_key()) },
+            "header": { "alg": "EdDSA" },
+            "claims": { "iss": "i", "aud": "a", "exp": 1e11 },
+        });
+        parts[part][name] = value;
+        let other = json!({ "kty": "OKP", "crv": "Ed25519", "x": URL_SAFE_NO_PAD.encode([9; 32]) });
+        let keys = json!({ "keys": [null, { "kty": "new" }, { "kid": 7 }, other, parts["key"]] });
+        let signed =
+            ["header", "claims"].map(|part| URL_SAFE_NO_PAD.encode(parts[part].to_string())).join(".");
+        let token = format!("{signed}.{}", URL_SAFE_NO_PAD.encode(pair.sign(signed.as_bytes())));
+        let keys = serde_json::from_str(&keys.to_string()).unwrap();
+        verify(&token, &keys, ExpectedClaims { issuer: "i", audience: "a" }).map(drop)
+    }
+
+    #[test]
+    fn key_must_allow_the_algorithm_and_use() {
+        assert_eq!(verify_with("key", "y", Json::Null), Ok(()));
+        for (name, value) in [("alg", json!("ES256")), ("use", json!("enc")), ("key_ops", json!(["wrapKey"]))]
+        {
+            assert_eq!(verify_with("key", name, value), Err(TokenError::Signature), "{name}");
+        }
+        assert_eq!(verify_with("header", "kid", json!("other")), Err(TokenError::Signature));
+        assert_eq!(verify_with("header", "crit", json!(["new"])), Err(TokenError::Malformed));
+    }
+
+    #[test]
+    fn claims_of_the_wrong_type_are_rejected() {
+        for (name, value) in [
+            ("exp", json!("100000000000")),
+            ("nbf", json!("100000000000")),
+            ("nbf", Json::Null),
+            ("iat", json!("1")),
+            ("iss", json!(["i"])),
+            ("aud", json!(["a", 1])),
+            ("aud", Json::Null),
+            ("sub", json!(1)),
+        ] {
+            assert_eq!(verify_with("claims", name, value), Err(TokenError::Claim(name.to_string())));
+        }
+    }
 }

@@ -5,8 +5,10 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use ring::{digest, hmac, pbkdf2};
 use serde::{Deserialize, Serialize};
 use std::num::NonZeroU32;
+use stringprep::tables;
 use subtle::ConstantTimeEq;
 pub use tollgate_protocol::volt::login::PasswordHash;
+use unicode_normalization::UnicodeNormalization;
 
 /// PBKDF2 iterations: the RFC 7677 minimum and Kafka's default. Clients pay this cost on every connection.
 const ITERATIONS: NonZeroU32 = NonZeroU32::new(4096).expect("4096 is nonzero");
@@ -54,63 +56,86 @@ impl Hash {
 /// The server's SCRAM credentials for one password. They authenticate the server and verify a client's proof,
 /// but cannot be used to impersonate the client.
 ///
-/// The string form follows RFC 5803: `iterations:salt$stored_key:server_key`.
+/// The string form follows RFC 5803: `iterations:salt$stored_key:server_key`. A second pair of keys may
+/// follow, which earlier versions ignore.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ScramKeys {
     pub(crate) salt: Vec<u8>,
     pub(crate) iterations: NonZeroU32,
-    stored_key: Vec<u8>,
-    pub(crate) server_key: Vec<u8>,
+    /// The keys of the raw password, followed by those of its [`normalize`]d form if that differs. They share
+    /// the salt, so one challenge serves clients with and without SASLprep.
+    pairs: Vec<KeyPair>,
+}
+
+#[derive(Clone, PartialEq, Eq)]
+struct KeyPair {
+    stored: Vec<u8>,
+    server: Vec<u8>,
+}
+
+/// Applies the mapping and normalization steps of SASLprep (RFC 4013).
+///
+/// The remaining steps only decide whether a client falls back to the raw password, which is always accepted.
+/// Clients disagree on them: libpq checks the text before normalization, and `stringprep::saslprep` after.
+fn normalize(password: &str) -> String {
+    let spaced = password.chars().map(|c| if tables::non_ascii_space_character(c) { ' ' } else { c });
+    spaced.filter(|&c| !tables::commonly_mapped_to_nothing(c)).nfkc().collect()
 }
 
 impl ScramKeys {
     /// Derives the keys, which takes about a millisecond.
-    pub fn new(hash: Hash, password: &[u8], salt: &[u8]) -> ScramKeys {
-        ScramKeys::derive(hash, password, salt, ITERATIONS)
+    pub fn new(hash: Hash, password: &str, salt: &[u8]) -> ScramKeys {
+        let mut keys = ScramKeys::derive(hash, password.as_bytes(), salt, ITERATIONS);
+        let normalized = normalize(password);
+        if normalized != password && !normalized.is_empty() {
+            keys.pairs.extend(ScramKeys::derive(hash, normalized.as_bytes(), salt, ITERATIONS).pairs);
+        }
+        keys
     }
 
     fn derive(hash: Hash, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> ScramKeys {
         let salted = hash.salted_password(password, salt, iterations);
-        let stored_key = hash.digest(&hash.hmac(&salted, &[b"Client Key"]));
-        ScramKeys {
-            salt: salt.to_vec(),
-            iterations,
-            stored_key,
-            server_key: hash.hmac(&salted, &[b"Server Key"]),
-        }
+        let stored = hash.digest(&hash.hmac(&salted, &[b"Client Key"]));
+        let server = hash.hmac(&salted, &[b"Server Key"]);
+        ScramKeys { salt: salt.to_vec(), iterations, pairs: vec![KeyPair { stored, server }] }
     }
 
     /// Returns keys that match no password, for an unknown user. The salt is stable, like that of a real
     /// user.
     pub fn decoy(hash: Hash, seed: &[u8]) -> ScramKeys {
         let key = hash.hmac(seed, &[b"decoy"]);
-        ScramKeys {
-            salt: salt(hash, seed, "scram"),
-            iterations: ITERATIONS,
-            stored_key: key.clone(),
-            server_key: key,
-        }
+        let pairs = vec![KeyPair { stored: key.clone(), server: key }];
+        ScramKeys { salt: salt(hash, seed, "scram"), iterations: ITERATIONS, pairs }
     }
 
-    /// Returns whether `proof` is a valid client proof for the `AuthMessage` in `text`.
-    pub(crate) fn verify_proof(&self, hash: Hash, text: &[u8], proof: &[u8]) -> bool {
-        let signature = hash.hmac(&self.stored_key, &[text]);
-        let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
-        signature.len() == proof.len() && hash.digest(&client_key).ct_eq(&self.stored_key).into()
+    /// Returns the server key of the raw password.
+    pub(super) fn server_key(&self) -> &[u8] {
+        &self.pairs[0].server
+    }
+
+    /// Returns the server signature if `proof` is a valid client proof for the `AuthMessage` in `text`.
+    pub(crate) fn verify_proof(&self, hash: Hash, text: &[u8], proof: &[u8]) -> Option<Vec<u8>> {
+        let pair = self.pairs.iter().find(|pair| {
+            let signature = hash.hmac(&pair.stored, &[text]);
+            let client_key: Vec<u8> = signature.iter().zip(proof).map(|(left, right)| left ^ right).collect();
+            signature.len() == proof.len() && hash.digest(&client_key).ct_eq(&pair.stored).into()
+        })?;
+        Some(hash.hmac(&pair.server, &[text]))
     }
 
     fn matches_password(&self, password: &[u8]) -> bool {
         let given = ScramKeys::derive(Hash::Sha256, password, &self.salt, self.iterations);
-        given.stored_key.ct_eq(&self.stored_key).into()
+        given.pairs[0].stored.ct_eq(&self.pairs[0].stored).into()
     }
 }
 
 impl From<ScramKeys> for String {
     fn from(keys: ScramKeys) -> String {
-        let [salt, stored, server] =
-            [keys.salt, keys.stored_key, keys.server_key].map(|key| STANDARD.encode(key));
-        format!("{}:{salt}${stored}:{server}", keys.iterations)
+        let head = format!("{}:{}", keys.iterations, STANDARD.encode(keys.salt));
+        keys.pairs.iter().fold(head, |text, KeyPair { stored, server }| {
+            format!("{text}${}:{}", STANDARD.encode(stored), STANDARD.encode(server))
+        })
     }
 }
 
@@ -122,7 +147,10 @@ impl TryFrom<String> for ScramKeys {
         let mut read = || {
             let iterations = parts.next()?.parse().ok()?;
             let mut bytes = || STANDARD.decode(parts.next()?).ok();
-            Some(ScramKeys { iterations, salt: bytes()?, stored_key: bytes()?, server_key: bytes()? })
+            let salt = bytes()?;
+            let pairs: Vec<_> =
+                std::iter::from_fn(|| Some(KeyPair { stored: bytes()?, server: bytes()? })).collect();
+            (!pairs.is_empty()).then_some(ScramKeys { salt, iterations, pairs })
         };
         read().ok_or("invalid SCRAM keys")
     }
@@ -151,14 +179,31 @@ impl std::fmt::Debug for Verifier {
 impl Verifier {
     /// Derives all keys. The salts are derived from `seed`, which must be unique to this password.
     pub fn new(password: &str, seed: &[u8]) -> Verifier {
-        let keys =
-            |hash, purpose, password: &[u8]| ScramKeys::new(hash, password, &salt(hash, seed, purpose));
-        let password = password.as_bytes();
+        Verifier::derive(password, seed, ITERATIONS)
+    }
+
+    /// Like `new`, for a random secret that cannot be guessed and so needs no slow hash. This makes
+    /// [`Verifier::accepts`] cheap. The SCRAM keys keep the iteration count that clients require.
+    pub(super) fn for_random_secret(secret: &str, seed: &[u8]) -> Verifier {
+        Verifier::derive(secret, seed, NonZeroU32::MIN)
+    }
+
+    fn derive(password: &str, seed: &[u8], volt_iterations: NonZeroU32) -> Verifier {
+        let scram = |hash| ScramKeys::new(hash, password, &salt(hash, seed, "scram"));
+        let volt = |algorithm, purpose| {
+            let hashed = digest::digest(algorithm, password.as_bytes());
+            ScramKeys::derive(
+                Hash::Sha256,
+                hashed.as_ref(),
+                &salt(Hash::Sha256, seed, purpose),
+                volt_iterations,
+            )
+        };
         Verifier {
-            scram_sha_256: keys(Hash::Sha256, "scram", password),
-            scram_sha_512: keys(Hash::Sha512, "scram", password),
-            volt_sha_256: keys(Hash::Sha256, "sha-256", &Hash::Sha256.digest(password)),
-            volt_sha_1: keys(Hash::Sha256, "sha-1", &<sha1::Sha1 as sha1::Digest>::digest(password)),
+            scram_sha_256: scram(Hash::Sha256),
+            scram_sha_512: scram(Hash::Sha512),
+            volt_sha_256: volt(&digest::SHA256, "sha-256"),
+            volt_sha_1: volt(&digest::SHA1_FOR_LEGACY_USE_ONLY, "sha-1"),
         }
     }
 
@@ -186,11 +231,23 @@ mod tests {
     fn verifier_checks_password_without_storing_it() {
         let text = serde_json::to_string(&Verifier::new("pencil", b"seed")).unwrap();
         let verifier: Verifier = serde_json::from_str(&text).unwrap();
-        let old = |password: &str| PasswordHash::Sha1(<sha1::Sha1 as sha1::Digest>::digest(password).into());
+        let old = |password: &str| {
+            let hash = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, password.as_bytes());
+            PasswordHash::Sha1(hash.as_ref().try_into().unwrap())
+        };
         assert!(verifier.accepts(&PasswordHash::of("pencil")) && verifier.accepts(&old("pencil")));
         assert!(!verifier.accepts(&PasswordHash::of("Pencil")) && !verifier.accepts(&old("")));
         assert!(!text.contains("pencil") && !text.contains(&STANDARD.encode(Hash::Sha256.digest(b"pencil"))));
         assert!(verifier != Verifier::new("pencil", b"another seed"));
+    }
+
+    #[test]
+    fn stored_form_extends_that_of_earlier_versions() {
+        let keys = ScramKeys::new(Hash::Sha256, "m²", b"salt");
+        let text = String::from(keys.clone());
+        let earlier = ScramKeys::try_from(text.rsplit_once('$').unwrap().0.to_string()).unwrap();
+        assert!(earlier.matches_password("m²".as_bytes()) && ScramKeys::try_from(text).unwrap() == keys);
+        assert!(ScramKeys::try_from("4096:c2FsdA==".to_string()).is_err());
     }
 
     #[test]

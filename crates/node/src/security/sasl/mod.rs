@@ -4,7 +4,8 @@
 //! `exchange` is the state machine, `plain` and `scram` implement the mechanisms, and `message` parses SCRAM
 //! messages.
 //!
-//! Like Kafka clients, this module uses passwords and names as UTF-8 bytes, without SASLprep.
+//! Names are compared as UTF-8 bytes. SCRAM accepts a password both with SASLprep, which PostgreSQL clients
+//! apply, and without it, as Kafka clients use it.
 
 mod error;
 mod exchange;

@@ -62,10 +62,9 @@ pub(super) fn check(
     auth_message.push_str(last.without_proof);
     // The password may have changed, or the user may have been replaced, since the challenge.
     let is_current = users.scram_keys(hash, &user) == keys;
-    if !users.admits_proof(&user, is_current && keys.verify_proof(hash, auth_message.as_bytes(), &last.proof))
-    {
-        return Err(SaslError::Credentials { user });
+    let signature = keys.verify_proof(hash, auth_message.as_bytes(), &last.proof).filter(|_| is_current);
+    match (users.admits_proof(&user, signature.is_some()), signature) {
+        (true, Some(signature)) => Ok((user, format!("v={}", STANDARD.encode(signature)).into_bytes())),
+        _ => Err(SaslError::Credentials { user }),
     }
-    let signature = hash.hmac(&keys.server_key, &[auth_message.as_bytes()]);
-    Ok((user, format!("v={}", STANDARD.encode(signature)).into_bytes()))
 }

@@ -12,7 +12,7 @@ pub struct OneUser {
 
 impl OneUser {
     pub fn new(name: &str, password: &str, salt: &[u8]) -> OneUser {
-        let keys = [Hash::Sha256, Hash::Sha512].map(|hash| ScramKeys::new(hash, password.as_bytes(), salt));
+        let keys = [Hash::Sha256, Hash::Sha512].map(|hash| ScramKeys::new(hash, password, salt));
         OneUser { name: name.to_string(), password: password.to_string(), keys }
     }
 }

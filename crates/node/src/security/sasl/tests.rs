@@ -85,6 +85,29 @@ fn rfc_7677_example() {
 }
 
 #[test]
+fn scram_accepts_passwords_with_and_without_saslprep() {
+    for (stored, given, is_valid) in [
+        ("m²\u{a0}e\u{301}\u{ad}", "m2 é", true),
+        ("m²\u{a0}e\u{301}\u{ad}", "m²\u{a0}e\u{301}\u{ad}", true),
+        // SASLprep prohibits the emoji, so clients use the raw password.
+        ("²🦀", "²🦀", true),
+        // libpq normalizes this password, although the result mixes text directions.
+        ("\u{5d0}™\u{5d0}", "\u{5d0}TM\u{5d0}", true),
+        ("m²", "m3", false),
+        ("\u{ad}", "", false),
+    ] {
+        let users = OneUser::new("ann", stored, SALT);
+        for mechanism in SCRAM {
+            let client = Client::new(mechanism, "n,,", "ann", given);
+            let mut exchange = Exchange::new(mechanism, [0; NONCE_BYTES]);
+            let (last, response) = client.last(&expect_challenge(exchange.step(&users, &client.first())));
+            let done = Step::Done { user: "ann".into(), bytes: response.into_bytes() };
+            assert_eq!(exchange.step(&users, last.as_bytes()) == done, is_valid, "{given}");
+        }
+    }
+}
+
+#[test]
 fn random_users_authenticate_only_with_correct_password() {
     let mut random = SmallRng::seed_from_u64(7);
     let letters: Vec<char> = "ab,=\"'\\ é漢🦀2C3D\n".chars().collect();
