@@ -61,6 +61,16 @@ fn spend(server: &Server, wallet: u32, id: u32, cents: u32) -> Json {
     wait::until(|| post().filter(|reply| reply.status == 200)).expect("a decision").json()["action"].take()
 }
 
+/// Asserts that the server log describes the latest entry of the deployment history.
+#[track_caller]
+fn assert_logged(server: &Server, kind: &str, author: Option<&str>) {
+    let response = http::get(server.http, "/api/v1/packs/wallet/history").expect("a response").json();
+    let ruleset = response["history"].as_array().and_then(|all| all.last()?["ruleset"].as_str());
+    let (ruleset, author) = (ruleset.expect("an entry"), author.map(|name| format!(" author={name:?}")));
+    let fields = format!("kind={kind:?} pack=\"wallet\" ruleset={ruleset}{}", author.unwrap_or_default());
+    server.wait_for_log(&format!("rules changed {fields}\n"));
+}
+
 #[test]
 fn change_is_backtested_deployed_demoted_and_rolled_back() {
     let (analyst, mut server) = (
@@ -88,18 +98,21 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
     let changes = "PASS would be BLOCK: 2 decisions for 2 customers, amount 81000\n  \
                    1 without a label, amount 40000\n  1 chargeback";
     analyst.rules(&server, "backtest ~/wallet", changes);
-    analyst.rules(&server, "shadow ~/wallet", "running in shadow mode");
+    analyst.rules(&server, "shadow ~/wallet --author ann", "running in shadow mode");
+    assert_logged(&server, "shadow", Some("ann"));
     server.kill();
     server.restart();
     assert_eq!(spend(&server, 50, 50, 45_000), "PASS");
     analyst.rules(&server, "report wallet", "for example s50 (w50)");
 
-    let guarded = analyst.rules(&server, "deploy ~/wallet --guard 1d", "over_limit");
+    let guarded = analyst.rules(&server, "deploy ~/wallet --guard 1d --author bob", "over_limit");
+    assert_logged(&server, "deployment", Some("bob"));
     assert!(!guarded.contains("burst"), "an unchanged rule has no guard: {guarded}");
     let mut ids = 100..;
     let mut large = |server: &Server| ids.next().map(|id| spend(server, id, id, 45_000)).expect("an ID");
     assert_eq!(large(&server), "BLOCK");
     wait::until(|| (large(&server) == "PASS").then_some(())).expect("the guard demotes the rule");
+    assert_logged(&server, "demotion", None);
     server.kill();
     server.restart();
     analyst.edit(&[("50000", "39000"), ("a_day = 200", "a_day = 100")]);
@@ -118,7 +131,8 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
     assert!(rejected.status == 422 && rejected.body.contains("Idempotency-Key"), "{}", rejected.body);
     // Roll back to the version with the rule reinstated, then with it demoted, then to the original.
     for (id, expected) in (60..).zip(["BLOCK", "PASS", "BLOCK"]) {
-        analyst.rules(&server, "rollback wallet", "is active, replacing");
+        analyst.rules(&server, "rollback wallet --author eve", "is active, replacing");
+        assert_logged(&server, "rollback", Some("eve"));
         assert_eq!(spend(&server, id, id, 90_000), expected);
     }
     assert_eq!(large(&server), "PASS");

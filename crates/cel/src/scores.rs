@@ -33,12 +33,12 @@ fn float(scope: &Scope<'_>, node: NodeId) -> Option<f32> {
 }
 
 /// A model's score and inputs for one event. A missing value is shown as `?`.
-#[derive(Debug, serde::Serialize)]
+#[derive(Debug)]
 pub struct ModelScore<'a> {
-    name: &'a str,
-    score: String,
+    pub name: &'a str,
+    pub score: String,
     /// The source text and value of each input.
-    inputs: Vec<(String, String)>,
+    pub inputs: Vec<(String, String)>,
 }
 
 impl Program {

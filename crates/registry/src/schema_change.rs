@@ -161,6 +161,11 @@ impl SchemaChange {
         Ok(change)
     }
 
+    /// Returns the entries that this change adds to the deployment history.
+    pub fn deployments(&self) -> &[Deployment] {
+        &self.rules.deployments
+    }
+
     /// Sets the entry to record in the deployment history if the pack changes.
     pub fn set_deployment(&mut self, deployment: &Deployment) {
         self.rules.deployments.fill(deployment.clone());

@@ -203,6 +203,7 @@ impl SchemaChanges {
         if self.replication.leadership().leader_epoch != leader_epoch {
             return Err(CallError::from(AdmissionError::NoLeader(0)).into());
         }
+        let deployments = change.deployments().to_vec();
         let planned = clock::now();
         self.router.shared_registry().prepare(next);
         Self::run(SystemCalls::new(&self.router), &registry, hold.measure(change)).await?;
@@ -214,6 +215,15 @@ impl SchemaChanges {
             rows_left,
             "schema changed"
         );
+        for entry in deployments {
+            tracing::info!(
+                kind = entry.kind.name(),
+                pack = entry.pack,
+                ruleset = %tollgate_rules::model::Ruleset(entry.ruleset),
+                author = entry.author,
+                "rules changed"
+            );
+        }
         if is_prepared {
             // The change is already committed. This call only frees the old rows earlier, so errors are
             // ignored.

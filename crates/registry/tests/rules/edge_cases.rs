@@ -61,7 +61,7 @@ fn explained_with(database: &mut Database, size: i64, kind: Value) -> (StoredDec
             .unwrap()
             .unwrap();
     let explained = explanation::explain(&id, &stored.decision, &policy);
-    (stored.decision, explained.into())
+    (stored.decision, json!(explained))
 }
 
 /// Sends an event with the given `size`, and returns the action and the explanation's remarks.

@@ -83,7 +83,7 @@ fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let pack = tollgate_rules::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)
         .unwrap();
     let policy = &pack.into_policy_of(&decisions[0], &database.catalog()).unwrap().into();
-    decisions.iter().map(|decision| explanation::explain(&[0; 16], decision, policy).into()).collect()
+    decisions.iter().map(|decision| json!(explanation::explain(&[0; 16], decision, policy))).collect()
 }
 
 #[test]

@@ -16,9 +16,11 @@ use tollgate_rules::{
     runtime::{
         guards::{self, GuardMonitor},
         labels::{EventLabel, Label},
-        ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
+        ledgers::{
+            EntryState, HolderStatement, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement,
+        },
         lists::{ListChange, ListEntry},
-        suppression::Suppress,
+        suppression::{Suppress, SuppressionReceipt},
         system_tables,
         timers::TimersFire,
     },
@@ -85,7 +87,7 @@ impl Harness {
         self.0.call_system(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
     }
 
-    fn dispute(&mut self, holder: &str, state: EntryState) -> Result<Json, Abort> {
+    fn dispute(&mut self, holder: &str, state: EntryState) -> Result<HolderStatement, Abort> {
         self.0.call_system(&LedgerDispute {
             holding: heat(holder),
             entry: None,
@@ -95,7 +97,7 @@ impl Harness {
         })
     }
 
-    pub(super) fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<Json, Abort> {
+    pub(super) fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<SuppressionReceipt, Abort> {
         let (holder, rules) = (holder.to_string(), rules.iter().map(|rule| rule.to_string()).collect());
         self.0.call_system(&Suppress {
             policy: spends(),
@@ -171,15 +173,20 @@ impl Harness {
         let (active, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
         let backtest =
             Backtest { pack: "wallet", active, candidate, reinstates: false, period: since_us..i64::MAX };
-        backtest.run(&HistorySnapshot::new(&self.0.read_snapshots()), &mut NoProgress).unwrap()["policies"][0]
-            .take()
+        let result = backtest.run(&HistorySnapshot::new(&self.0.read_snapshots()), &mut NoProgress);
+        json!(result.unwrap().policies[0])
     }
 
     pub(super) fn report(&self) -> Json {
         let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
-        report::run(&HistorySnapshot::new(&snapshots), policies, "wallet", &(0..i64::MAX), &mut NoProgress)
-            .unwrap()["policies"][0]
-            .take()
+        let result = report::run(
+            &HistorySnapshot::new(&snapshots),
+            policies,
+            "wallet",
+            &(0..i64::MAX),
+            &mut NoProgress,
+        );
+        json!(result.unwrap().policies[0])
     }
 }
 
@@ -304,7 +311,7 @@ fn shadow_has_no_side_effects_and_report_matches_row_counts() {
 fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
     let mut harness = Harness::new(&wallet_with(&[]));
     let balance = |harness: &mut Harness| {
-        harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap()["balance"].take()
+        harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap().balance
     };
     for (id, expected) in [("1", 0), ("2", 0), ("3", 70), ("3", 70), ("4", 100)] {
         assert_eq!(harness.spend("w", id, 90_000, "d"), "BLOCK");
@@ -312,11 +319,14 @@ fn a_penalty_counts_once_is_capped_decays_and_can_be_appealed() {
     }
     harness.0.now_us += 7 * DAY_US / 2;
     assert!(harness.dispute("w", EntryState::Upheld).is_err(), "no appeal is pending");
-    assert_eq!(harness.dispute("w", EntryState::Appealed).unwrap()["balance"], 50);
+    assert_eq!(harness.dispute("w", EntryState::Appealed).unwrap().balance, 50);
     let appeals = LedgerAppeals { pack: "wallet".to_string(), ledger: "heat".to_string() };
-    assert_eq!(harness.0.call_system(&appeals).unwrap()["entries"][1]["reason"], "Three blocks in a day");
-    assert_eq!(harness.dispute("w", EntryState::Revoked).unwrap()["balance"], 0);
-    assert_eq!(harness.0.call_system(&appeals).unwrap()["entries"], json!([]));
+    assert_eq!(
+        harness.0.call_system(&appeals).unwrap().entries[1].reason.as_deref(),
+        Some("Three blocks in a day")
+    );
+    assert_eq!(harness.dispute("w", EntryState::Revoked).unwrap().balance, 0);
+    assert_eq!(harness.0.call_system(&appeals).unwrap().entries.len(), 0);
     assert_eq!(harness.spend("w", "5", 20_000, "d"), "PASS");
     let renamed = wallet_with(&[("third_block", "thrice")]);
     assert_eq!(harness.backtest(Some(&renamed), 0)["changes"], json!([]), "a revocation survives a rename");
@@ -443,7 +453,7 @@ fn events_sharing_an_id_have_separate_reviews_labels_and_penalties() {
     let wallets: Vec<String> = wallets.filter(spend).collect();
     let statement =
         harness.0.call_system(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
-    assert!(wallets.len() > 1 && statement.unwrap()["balance"] == wallets.len());
+    assert!(wallets.len() > 1 && statement.unwrap().balance == wallets.len() as i64);
     // The ID is ambiguous, so these calls must not label any event.
     let labels = vec![EventLabel { id: "x".to_string(), label: Some("fraud".to_string()) }];
     assert_eq!(
@@ -457,7 +467,8 @@ fn events_sharing_an_id_have_separate_reviews_labels_and_penalties() {
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
             let result = harness.0.call_system(&work);
-            result.map_or(json!("refused"), |it| it["reviews"][0]["decision"]["about"]["wallet"].clone())
+            result
+                .map_or(json!("refused"), |it| json!(it)["reviews"][0]["decision"]["about"]["wallet"].clone())
         };
         assert_eq!(work(None, ReviewState::Claimed, None), **wallet);
         assert_eq!(work(Some("x"), ReviewState::Closed, Some("fraud")), **wallet);
@@ -533,7 +544,7 @@ fn explanation_lists_side_effects() {
         let stored = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
             .unwrap()
             .unwrap();
-        explanation::explain(&id, &stored.decision, &policy).remove("remarks").unwrap_or_default()
+        json!(explanation::explain(&id, &stored.decision, &policy))["remarks"].take()
     };
     let later = "Rules that run after the decision are not shown here: crowded_device, gave_up.";
     assert_eq!(
@@ -565,7 +576,7 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
             (id.map(str::to_string), id.map(|_| "genuine".to_string()), reviewer.to_string());
         let result =
             harness.0.call_system(&ReviewWork { policy: spends(), id, state, reviewer, verdict, note: None });
-        result.map_or(json!("refused"), |result| result["reviews"][0]["decision"]["event"].clone())
+        result.map_or(json!("refused"), |result| json!(result)["reviews"][0]["decision"]["event"].clone())
     };
     assert_eq!(
         json!(["ann", "ann", "bob", "eve"].map(|reviewer| work(reviewer, None))),
@@ -589,7 +600,10 @@ fn links_are_followed_to_a_depth_of_two() {
     let [entity, key, via] = ["wallet", "a", "device"].map(str::to_string);
     let links = json!([{ "key": "b", "shares": "1", "with": "a", "depth": 1 }, { "key": "c", "shares": "2", "with": "b", "depth": 2 }]);
     assert_eq!(
-        harness.0.call_system(&LinksFind { policy: spends(), entity, key, via, depth: 2 }),
+        harness
+            .0
+            .call_system(&LinksFind { policy: spends(), entity, key, via, depth: 2 })
+            .map(|found| json!(found)),
         Ok(json!({ "links": links, "complete": true }))
     );
 }
@@ -667,7 +681,7 @@ fn short_penalty_at_the_cap_does_not_displace_a_long_one() {
             .unwrap();
     }
     harness.0.now_us += 2 * MINUTE_US;
-    assert_eq!(harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap()["balance"], 70);
+    assert_eq!(harness.0.call_system(&LedgerStatement { holding: heat("w") }).unwrap().balance, 70);
 }
 
 #[test]

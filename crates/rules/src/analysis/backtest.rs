@@ -11,6 +11,7 @@ use super::{
     chronology::{Change, Chronology, EventDigest, PastDecision, SharedHistory, event_fingerprint, paced},
     metrics::{Comparison, Sample},
     policies_with_decisions,
+    results::{BacktestResult, PolicyBacktest},
 };
 use crate::{
     CompiledCatalog, Policies, Policy, hex,
@@ -30,7 +31,6 @@ use crate::{
     },
 };
 use rustc_hash::{FxHashMap, FxHashSet};
-use serde_json::{Value as Json, json};
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
@@ -81,7 +81,11 @@ impl Backtest<'_> {
     /// # Errors
     ///
     /// Fails if the pack stores no decisions, a decision cannot be replayed, or `progress` cancels the run.
-    pub fn run(&self, snapshot: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Result<Json, Abort> {
+    pub fn run(
+        &self,
+        snapshot: &HistorySnapshot<'_>,
+        progress: &mut dyn Progress,
+    ) -> Result<BacktestResult, Abort> {
         let all = self.candidate.map_or_else(|| self.active.clone(), CompiledCatalog::policies);
         let policies = policies_with_decisions(&all, self.pack)?;
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
@@ -197,19 +201,20 @@ impl Backtest<'_> {
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
-    fn result(&self, tallies: Vec<PolicyResults<'_>>) -> Json {
+    fn result(&self, tallies: Vec<PolicyResults<'_>>) -> BacktestResult {
         let (mut policies, mut guards) = (Vec::new(), ByRule::new());
         for PolicyResults { policy, mut comparison, differing, .. } in tallies {
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
             guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
-            let mut shown = comparison.to_json();
-            shown["policy"] = json!(policy.id.name);
-            shown["differing"] = json!(differing);
-            shown["review_capacity"] = json!(policy.outputs.reviews_per_day);
-            policies.push(shown);
+            policies.push(PolicyBacktest {
+                comparison: comparison.result(),
+                policy: policy.id.name.clone(),
+                differing,
+                review_capacity: policy.outputs.reviews_per_day,
+            });
         }
-        json!({ "pack": self.pack, "policies": policies, "guards": guards })
+        BacktestResult { pack: self.pack.to_string(), policies, guards }
     }
 
     /// Returns the declines per million decisions for each rule that can be guarded.

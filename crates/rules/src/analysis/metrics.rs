@@ -1,15 +1,20 @@
 //! Metrics for reports and backtests: rule performance, and the differences between two versions.
 
-use super::Labels;
+use super::{
+    Labels,
+    results::{
+        ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, PolicyPerformance, RulePerformance,
+        RulesetComparison,
+    },
+};
 use crate::{
     Policy,
-    casework::explanation::json_of,
+    casework::{explanation::numeric, responses::Numeric},
     hex,
     model::{DecisionId, iso, text_of},
     runtime::stored_decision::StoredDecision,
 };
 use rustc_hash::{FxHashMap, FxHashSet};
-use serde_json::{Value as Json, json};
 use std::{borrow::Cow, collections::BTreeMap};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_schema::{
@@ -53,7 +58,7 @@ impl<'a> Sample<'a> {
 
 /// The earliest few events by decision time, regardless of insertion order.
 #[derive(Default)]
-struct Examples(BTreeMap<(i64, DecisionId), Json>);
+struct Examples(BTreeMap<(i64, DecisionId), ExampleEvent>);
 
 impl Examples {
     fn add(&mut self, sample: &Sample<'_>) {
@@ -66,10 +71,13 @@ impl Examples {
         let event_id = policy.event.id.and_then(|id| text_of(&decision.event[id]));
         let id = event_id.map_or_else(|| hex(id), String::from);
         let at = iso(decision.at_us);
-        self.0.insert(sort_key, json!({ "id": id, "about": sample.entity_key(), "at": at, "label": label }));
+        self.0.insert(
+            sort_key,
+            ExampleEvent { id, about: sample.entity_key(), at, label: label.map(String::from) },
+        );
     }
 
-    fn to_json(&self) -> Json {
+    fn to_vec(&self) -> Vec<ExampleEvent> {
         self.0.values().cloned().collect()
     }
 }
@@ -87,8 +95,8 @@ impl Total {
         self.money = self.money.saturating_add(sample.money.0);
     }
 
-    fn money(self) -> Json {
-        Decimal::from_unscaled(self.money).map_or(Json::Null, |money| json_of(&Value::Decimal(money)))
+    fn money(self) -> Option<Numeric> {
+        Decimal::from_unscaled(self.money).and_then(|money| numeric(&Value::Decimal(money)))
     }
 }
 
@@ -107,18 +115,18 @@ impl FraudTotals {
         }
     }
 
-    fn to_json(self, overall: FraudTotals) -> Json {
+    fn metrics(self, overall: FraudTotals) -> DetectionMetrics {
         let ratio =
             |whole: u64| (whole > 0).then(|| (self.frauds.events as f64 / whole as f64 * 1e4).round() / 1e4);
-        json!({
-            "hits": self.all.events,
-            "money": self.all.money(),
-            "frauds": self.frauds.events,
-            "fraud_money": self.frauds.money(),
-            "frauds_missed": overall.frauds.events - self.frauds.events,
-            "precision": ratio(self.all.events),
-            "recall": ratio(overall.frauds.events),
-        })
+        DetectionMetrics {
+            hits: self.all.events,
+            money: self.all.money(),
+            frauds: self.frauds.events,
+            fraud_money: self.frauds.money(),
+            frauds_missed: overall.frauds.events - self.frauds.events,
+            precision: ratio(self.all.events),
+            recall: ratio(overall.frauds.events),
+        }
     }
 }
 
@@ -198,28 +206,28 @@ impl Scorecard {
         }
     }
 
-    pub(super) fn to_json(&self) -> Json {
-        let rules = self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| {
-            let mut shown = rule.hits.to_json(self.all);
-            shown["rule"] = json!(name);
-            shown["frauds_alone"] = json!(rule.unique_catches);
-            shown
-        });
+    pub(super) fn result(&self) -> PolicyPerformance {
+        let rules =
+            self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| RulePerformance {
+                metrics: rule.hits.metrics(self.all),
+                rule: name.clone(),
+                frauds_alone: rule.unique_catches,
+            });
         let (first_us, last_us) = self.times_us.unzip();
         let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
         // Do not extrapolate from less than one day of data.
         let days = (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0);
-        json!({
-            "from": first_us.map(iso),
-            "to": last_us.map(iso),
-            "decisions": self.decisions(),
-            "frauds": self.frauds(),
-            "fraud_money": self.all.frauds.money(),
-            "declined": self.declined.to_json(self.all),
-            "reviews_a_day": (self.reviews as f64 / days * 10.0).round() / 10.0,
-            "rules": rules.collect::<Json>(),
-            "missed": self.missed.to_json(),
-        })
+        PolicyPerformance {
+            from: first_us.map(iso),
+            to: last_us.map(iso),
+            decisions: self.decisions(),
+            frauds: self.frauds(),
+            fraud_money: self.all.frauds.money(),
+            declined: self.declined.metrics(self.all),
+            reviews_a_day: (self.reviews as f64 / days * 10.0).round() / 10.0,
+            rules: rules.collect(),
+            missed: self.missed.to_vec(),
+        }
     }
 }
 
@@ -260,21 +268,27 @@ impl Comparison {
         }
     }
 
-    pub(super) fn to_json(&self) -> Json {
+    pub(super) fn result(&self) -> RulesetComparison {
         let changes = self.changes.iter().map(|((from, to), change)| {
-            let labels = change.by_label.iter().map(
-                |(label, total)| json!({ "label": label, "decisions": total.events, "money": total.money() }),
-            );
-            json!({
-                "from": from,
-                "to": to,
-                "decisions": change.total.events,
-                "money": change.total.money(),
-                "entities": change.entities.len(),
-                "labels": labels.collect::<Json>(),
-                "examples": change.examples.to_json(),
-            })
+            let labels = change.by_label.iter().map(|(label, total)| LabelTotal {
+                label: label.clone(),
+                decisions: total.events,
+                money: total.money(),
+            });
+            ActionChange {
+                from: from.clone(),
+                to: to.clone(),
+                decisions: change.total.events,
+                money: change.total.money(),
+                entities: change.entities.len(),
+                labels: labels.collect(),
+                examples: change.examples.to_vec(),
+            }
         });
-        json!({ "before": self.before.to_json(), "after": self.after.to_json(), "changes": changes.collect::<Json>() })
+        RulesetComparison {
+            before: self.before.result(),
+            after: self.after.result(),
+            changes: changes.collect(),
+        }
     }
 }

@@ -9,6 +9,7 @@ mod chronology;
 pub mod erasure;
 mod metrics;
 pub mod report;
+pub mod results;
 
 use crate::{
     Policy,

@@ -5,6 +5,9 @@ use super::{
     HistorySnapshot, Labels, Period, Progress,
     metrics::{Comparison, Sample, Scorecard},
     policies_with_decisions,
+    results::{
+        PackReport, PolicyReport, ReviewQueueStats, ReviewerStats, ShadowComparison, VersionPerformance,
+    },
 };
 use crate::{
     Policies, Policy,
@@ -13,7 +16,6 @@ use crate::{
     runtime::{stored_decision::StoredDecision, system_tables::id_of},
 };
 use rustc_hash::FxHashMap;
-use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use tollgate_procedures::{
     abort::Abort,
@@ -31,7 +33,7 @@ pub fn run(
     pack: &str,
     period: &Period,
     progress: &mut dyn Progress,
-) -> Result<Json, Abort> {
+) -> Result<PackReport, Abort> {
     let mut reports = Vec::new();
     for policy in policies_with_decisions(policies, pack)? {
         reports.push((policy, Report { labels: snapshot.labels(policy, progress)?, ..Report::default() }));
@@ -46,8 +48,8 @@ pub fn run(
         }
         Ok(())
     })?;
-    let shown = reports.into_iter().map(|(policy, report)| report.into_json(snapshot, policy));
-    Ok(json!({ "pack": pack, "policies": shown.collect::<Json>() }))
+    let shown = reports.into_iter().map(|(policy, report)| report.finish(snapshot, policy));
+    Ok(PackReport { pack: pack.to_string(), policies: shown.collect() })
 }
 
 #[derive(Default)]
@@ -96,7 +98,7 @@ impl Report {
         names
     }
 
-    fn into_json(mut self, snapshot: &HistorySnapshot<'_>, policy: &Policy) -> Json {
+    fn finish(mut self, snapshot: &HistorySnapshot<'_>, policy: &Policy) -> PolicyReport {
         self.all.include(policy);
         self.versions.entry(policy.id.ruleset).and_modify(|active| active.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
@@ -109,27 +111,28 @@ impl Report {
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
         let untested = self.untested_rules(snapshot, policy, idle.clone());
         idle.retain(|rule| !untested.contains(rule));
-        json!({
-            "policy": policy.id.name,
-            "all": self.all.to_json(),
-            "versions": sorted_by_time(self.versions.iter().map(|(ruleset, one)| (one.times_us, *ruleset, one.to_json()))),
-            "shadows": sorted_by_time(self.shadows.iter().map(|(ruleset, one)| (one.before.times_us, *ruleset, one.to_json()))),
-            "idle_rules": idle,
-            "later_rules": policy.delayed_rule_names(),
-            "review_capacity": policy.outputs.reviews_per_day,
-            "reviews": policy.outputs.reviews_per_day.map(|_| review_stats(snapshot, policy, &self.labels)),
-        })
+        let (mut versions, mut shadows) = (Vec::from_iter(&self.versions), Vec::from_iter(&self.shadows));
+        versions.sort_by_key(|(_, version)| version.times_us);
+        shadows.sort_by_key(|(_, shadow)| shadow.before.times_us);
+        let versions = versions.iter().map(|(ruleset, version)| VersionPerformance {
+            performance: version.result(),
+            ruleset: ruleset.to_string(),
+        });
+        let shadows = shadows.iter().map(|(ruleset, shadow)| ShadowComparison {
+            comparison: shadow.result(),
+            ruleset: ruleset.to_string(),
+        });
+        PolicyReport {
+            policy: policy.id.name.clone(),
+            all: self.all.result(),
+            versions: versions.collect(),
+            shadows: shadows.collect(),
+            idle_rules: idle.into_iter().map(String::from).collect(),
+            later_rules: policy.delayed_rule_names().into_iter().map(String::from).collect(),
+            review_capacity: policy.outputs.reviews_per_day,
+            reviews: policy.outputs.reviews_per_day.map(|_| review_stats(snapshot, policy, &self.labels)),
+        }
     }
-}
-
-fn sorted_by_time(versions: impl Iterator<Item = (Option<(i64, i64)>, Ruleset, Json)>) -> Json {
-    let mut versions: Vec<_> = versions.collect();
-    versions.sort_by_key(|(times_us, ..)| *times_us);
-    let named = versions.into_iter().map(|(_, ruleset, mut shown)| {
-        shown["ruleset"] = ruleset.to_string().into();
-        shown
-    });
-    named.collect()
 }
 
 #[derive(Default)]
@@ -142,7 +145,7 @@ struct Reviewer {
     durations_us: Vec<i64>,
 }
 
-fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> Json {
+fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> ReviewQueueStats {
     let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
     let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
     let reviews = snapshot.system_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
@@ -160,13 +163,15 @@ fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels
         reviewer.overturned += u64::from(agreements.max() == Some(false));
         reviewer.durations_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }
-    let reviewers = reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut durations_us })| {
-        durations_us.sort_unstable();
-        let upper = durations_us.get(durations_us.len() / 2);
-        let median = upper.map(|upper| upper.midpoint(durations_us[(durations_us.len() - 1) / 2]) / 1_000_000);
-        json!({ "reviewer": name, "closed": closed, "frauds": frauds, "overturned": overturned, "median_seconds": median })
-    });
+    let reviewers =
+        reviewers.into_iter().map(|(name, Reviewer { closed, frauds, overturned, mut durations_us })| {
+            durations_us.sort_unstable();
+            let upper = durations_us.get(durations_us.len() / 2);
+            let median =
+                upper.map(|upper| upper.midpoint(durations_us[(durations_us.len() - 1) / 2]) / 1_000_000);
+            ReviewerStats { reviewer: name.to_string(), closed, frauds, overturned, median_seconds: median }
+        });
     let [open, claimed, closed] = states;
     let waiting_since = (open + claimed > 0).then(|| iso(oldest_us));
-    json!({ "open": open, "claimed": claimed, "closed": closed, "waiting_since": waiting_since, "reviewers": reviewers.collect::<Json>() })
+    ReviewQueueStats { open, claimed, closed, waiting_since, reviewers: reviewers.collect() }
 }

@@ -7,6 +7,11 @@
 use super::{
     decisions::EncodedRow,
     histories::{EntityHistory, PastEvent},
+    responses::{
+        ConditionExplanation, DecisionExplanation, DecisionFields, DecisionRuleset, DecisionSummary,
+        EntityHistoryPage, ExplainedRule, HistoryEvent, ModelExplanation, Numeric, RuleExplanation,
+        ShadowDecision,
+    },
 };
 use crate::{
     formats::json_response::write_value,
@@ -20,7 +25,7 @@ use crate::{
         stored_decision::{DecisionExtras, StoredDecision},
     },
 };
-use serde_json::{Map, Value as Json, json, value::RawValue};
+use serde_json::{Map, Value as Json, value::RawValue};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -53,7 +58,7 @@ pub fn summary(
     id: &DecisionId,
     decision: &StoredDecision<'_>,
     policy: Option<&Arc<Policy>>,
-) -> Map<String, Json> {
+) -> DecisionSummary {
     let evaluation = &decision.evaluation;
     let values = policy.map_or_else(Vec::new, |policy| decision.event_for(&policy.event));
     let entity_keys = policy.map(|policy| {
@@ -61,102 +66,102 @@ pub fn summary(
         let keys = entities.map(|entity| (entity.name.clone(), json_of(&values[entity.value])));
         keys.collect::<Map<String, Json>>()
     });
-    let event = policy.and_then(|policy| policy.event.id).map(|id| json_of(&values[id]));
-    let summary = json!({
-        "id": hex(id),
-        "event": event.filter(|event| !event.is_null()).map(text_of),
-        "policy": decision.policy,
-        "pack": decision.pack,
-        "about": entity_keys.unwrap_or_default(),
-        "at": iso(decision.decided_us),
-        "event_at": iso(decision.at_us),
-        "action": evaluation.action,
-        "outcome": outcome_name(evaluation.outcome),
-        "level": evaluation.level,
-        "score": evaluation.score,
-        "severity": evaluation.severity,
-        "coverage": evaluation.coverage,
-        "reasons": evaluation.reasons,
-        "advice": evaluation.advice,
-        "rules": evaluation.rules,
-        "ruleset": decision.ruleset.to_string(),
-    });
-    let Json::Object(mut summary) = summary else { unreachable!("the summary is a JSON object") };
+    let event = policy.and_then(|policy| policy.event.id).map(|id| &values[id]);
     let DecisionExtras { muted, shadow, .. } = &decision.extras;
-    if !muted.is_empty() {
-        summary.insert("muted".to_string(), json!(muted));
+    DecisionSummary {
+        decision: DecisionFields {
+            id: hex(id),
+            event: event.and_then(text_of),
+            policy: decision.policy.to_string(),
+            pack: decision.pack.to_string(),
+            about: entity_keys.unwrap_or_default(),
+            at: iso(decision.decided_us),
+            event_at: iso(decision.at_us),
+            action: evaluation.action.to_string(),
+            outcome: outcome_name(evaluation.outcome).to_string(),
+            level: evaluation.level.as_deref().map(String::from),
+            score: evaluation.score,
+            severity: evaluation.severity.as_deref().map(String::from),
+            coverage: evaluation.coverage,
+            reasons: strings(evaluation.reasons.iter()),
+            advice: strings(evaluation.advice.iter()),
+        },
+        rules: strings(&evaluation.rules),
+        version: DecisionRuleset {
+            ruleset: decision.ruleset.to_string(),
+            muted: strings(muted),
+            shadow: shadow.as_ref().map(|shadow| ShadowDecision {
+                ruleset: shadow.ruleset.to_string(),
+                action: shadow.action.to_string(),
+                rules: strings(&shadow.rules),
+            }),
+        },
+        grounds: None,
+        what: None,
     }
-    if let Some(shadow) = shadow {
-        let shadow =
-            json!({ "ruleset": shadow.ruleset.to_string(), "action": shadow.action, "rules": shadow.rules });
-        summary.insert("shadow".to_string(), shadow);
-    }
-    summary
+}
+
+fn strings(texts: impl IntoIterator<Item: AsRef<str>>) -> Vec<String> {
+    texts.into_iter().map(|text| text.as_ref().to_string()).collect()
 }
 
 /// Explains a decision. This evaluates every part of every rule, so it can exceed the budget even though the
 /// decision did not. The result then has an `unexplained` field instead of the details.
-pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> Map<String, Json> {
+pub fn explain(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> DecisionExplanation {
     budget::limit(EXPLANATION_STEPS, || explain_in_full(id, decision, policy)).unwrap_or_else(|error| {
-        let mut explained = summary(id, decision, Some(policy));
-        explained.insert("values".to_string(), Map::new().into());
-        explained.insert("sentence".to_string(), sentence(decision, None).into());
-        explained.insert("unexplained".to_string(), error.to_string().into());
-        explained
+        DecisionExplanation { unexplained: Some(error.to_string()), ..outline(id, decision, policy) }
     })
+}
+
+/// Returns the parts of an explanation that need no reevaluation.
+fn outline(id: &DecisionId, decision: &StoredDecision<'_>, policy: &Arc<Policy>) -> DecisionExplanation {
+    let summary = summary(id, decision, Some(policy));
+    DecisionExplanation {
+        decision: summary.decision,
+        rules: summary.rules.into_iter().map(ExplainedRule::Name).collect(),
+        version: summary.version,
+        values: Map::new().into(),
+        sentence: sentence(decision, None),
+        ..DecisionExplanation::default()
+    }
 }
 
 fn explain_in_full(
     id: &DecisionId,
     decision: &StoredDecision<'_>,
     policy: &Arc<Policy>,
-) -> Map<String, Json> {
-    let mut explained = summary(id, decision, Some(policy));
+) -> DecisionExplanation {
+    let outline = outline(id, decision, policy);
     let event = decision.event_for(&policy.event);
     let values = policy.event.names.iter().zip(&event).enumerate();
     // Omit columns that were added after the decision.
     let values = values.filter(|(position, _)| decision.has_column(&policy.event, *position));
-    let values: Map<String, Json> = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
-    explained.insert("values".to_string(), values.into());
-    let observations = Observations::decode(&policy.logic.program, &decision.observations);
-    let observed = observations.as_ref().map(|observations| ObservedEvent {
-        event: &event,
-        at_us: decision.at_us,
-        observations,
-    });
+    let values = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
+    let observations = match Observations::decode(&policy.logic.program, &decision.observations) {
+        Ok(observations) => observations,
+        Err(error) => return DecisionExplanation { values, unexplained: Some(error.to_string()), ..outline },
+    };
+    let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
     let evaluation = &decision.evaluation;
     let (hits, resolution) = hits_of(policy, evaluation);
-    let effective_reasons = observed
-        .as_ref()
-        .ok()
-        .and_then(|observed| effective_reasons(policy, observed, evaluation, &hits, resolution));
-    explained.extend(
-        effective_reasons.as_ref().map(|effective_reasons| ("grounds".to_string(), json!(effective_reasons))),
-    );
-    explained.insert("sentence".to_string(), sentence(decision, effective_reasons).into());
-    match observed {
-        Ok(observed) => {
-            let rules: Vec<Json> = policy
-                .logic
-                .rules
-                .iter()
-                .map(|rule| explain_rule(policy, rule, &observed, evaluation, resolution))
-                .collect();
-            explained.insert("rules".to_string(), rules.into());
-            let remarks = remarks(policy, &observed, decision, &hits);
-            if !remarks.is_empty() {
-                explained.insert("remarks".to_string(), remarks.into());
-            }
-            let scores = policy.logic.program.scores(&event, decision.at_us, observed.observations);
-            if !scores.is_empty() {
-                explained.insert("models".to_string(), json!(scores));
-            }
-        }
-        Err(error) => {
-            explained.insert("unexplained".to_string(), error.to_string().into());
-        }
+    let effective_reasons = effective_reasons(policy, &observed, evaluation, &hits, resolution);
+    let rules =
+        policy.logic.rules.iter().map(|rule| explain_rule(policy, rule, &observed, evaluation, resolution));
+    let scores = policy.logic.program.scores(&event, decision.at_us, &observations).into_iter();
+    let models = scores.map(|model| ModelExplanation {
+        name: model.name.to_string(),
+        score: model.score,
+        inputs: model.inputs,
+    });
+    DecisionExplanation {
+        values,
+        grounds: effective_reasons.as_ref().map(|reasons| strings(reasons.iter())),
+        sentence: sentence(decision, effective_reasons),
+        rules: rules.map(ExplainedRule::Details).collect(),
+        remarks: remarks(policy, &observed, decision, &hits),
+        models: models.collect(),
+        ..outline
     }
-    explained
 }
 
 /// Returns notes on how the action was chosen and on the decision's side effects.
@@ -278,35 +283,32 @@ fn explain_rule(
     observed: &ObservedEvent<'_>,
     evaluation: &Evaluation<'_>,
     resolution: Resolution<'_>,
-) -> Json {
+) -> RuleExplanation {
     let program = &policy.logic.program;
     let holds = program.holds(rule.condition, observed.event, observed.at_us, observed.observations);
     let is_hit = has_hit(rule, evaluation);
     let parts = program.explain(rule.condition, observed.event, observed.at_us, observed.observations);
-    let parts: Vec<Json> = parts
-        .into_iter()
-        .map(|Part { text, holds, inputs: observations }| json!({ "text": text, "holds": truth(holds), "seen": observations }))
-        .collect();
-    let text = |id| program.text(id, observed.event, observed.at_us, observed.observations);
-    let mut explained = json!({
-        "name": rule.name,
-        // In a first-hit table, a later row is not a hit even if its condition is true.
-        "hit": if is_hit { Some(true) } else { truth(holds).map(|_| false) },
-        "points": rule.points,
-        "action": rule.action,
-        "reason": rule.reason.map(text),
-        "customer": rule.customer.map(text),
-        "advise": rule.advise,
-        "when": rule.when,
-        "parts": parts,
+    let parts = parts.into_iter().map(|Part { text, holds, inputs }| ConditionExplanation {
+        text,
+        holds: truth(holds),
+        seen: inputs,
     });
-    if is_hit && resolution.is_overridden(rule) {
-        explained["overruled"] = true.into();
+    let text = |id| program.text(id, observed.event, observed.at_us, observed.observations).to_string();
+    RuleExplanation {
+        name: rule.name.clone(),
+        // In a first-hit table, a later row is not a hit even if its condition is true.
+        hit: if is_hit { Some(true) } else { truth(holds).map(|_| false) },
+        points: rule.points,
+        action: rule.action.clone(),
+        reason: rule.reason.map(text),
+        customer: rule.customer.map(text),
+        advise: rule.advise.clone(),
+        when: rule.when.clone(),
+        parts: parts.collect(),
+        overruled: is_hit && resolution.is_overridden(rule),
+        overflows: is_hit
+            && program.overflows(rule.condition, observed.event, observed.at_us, observed.observations),
     }
-    if is_hit && program.overflows(rule.condition, observed.event, observed.at_us, observed.observations) {
-        explained["overflows"] = true.into();
-    }
-    explained
 }
 
 /// Converts a truth value. `None` (JSON `null`) means that a required value was missing.
@@ -331,7 +333,7 @@ fn hits_of<'p>(policy: &'p Policy, evaluation: &Evaluation<'_>) -> (Vec<&'p Rule
 
 /// Returns the reasons that support a decision's outcome. Returns `None` if the stored reasons suffice, or if
 /// this version of the policy did not make the decision.
-pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Texts> {
+pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> Option<Vec<String>> {
     let evaluation = &decision.evaluation;
     if (policy.id.ruleset, &*policy.id.name) != (decision.ruleset, &*decision.policy)
         || evaluation.rules.is_empty()
@@ -346,6 +348,7 @@ pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> 
     let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
     budget::limit(LIST_ENTRY_STEPS, || effective_reasons(policy, &observed, evaluation, &hits, resolution))
         .ok()?
+        .map(|reasons| strings(reasons.iter()))
 }
 
 /// Returns the reasons that support the outcome, if the stored reasons would be misleading. That happens if a
@@ -412,27 +415,28 @@ fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> 
 }
 
 /// Formats an event row for an entity history. Returns `None` if the row does not match the table's layout.
-fn event(policy: &Policy, catalog: &Catalog, row: &EncodedRow) -> Option<Json> {
+fn event(policy: &Policy, catalog: &Catalog, row: &EncodedRow) -> Option<HistoryEvent> {
     let table = catalog.table(catalog.find(&policy.event.table_name)?);
     let values = values_of(table, row)?;
     let value_of = |wanted: ColumnSource| {
         let column = policy.event.column_sources.iter().position(|source| *source == wanted)?;
-        Some(values[column].clone()).filter(|value| *value != Value::Null)
+        Some(&values[column]).filter(|value| **value != Value::Null)
     };
-    let output = |output| value_of(ColumnSource::Output(output)).map_or(Json::Null, |value| json_of(&value));
+    let output = |output| value_of(ColumnSource::Output(output));
     let id = policy
         .event
         .id
         .and_then(|id| value_of(ColumnSource::Value(id)))
         .map(|id| hex(&policy.event.decision_id(&id.to_string())));
-    Some(json!({
-        "at": value_of(ColumnSource::Value(policy.event.time)).map_or(Json::Null, |at| json_of(&at)),
-        "id": id.map_or_else(|| output(OutputField::Id), Json::from),
-        "action": output(OutputField::Action),
-        "score": output(OutputField::Score),
-        "level": output(OutputField::Level),
-        "values": named(table, &values),
-    }))
+    Some(HistoryEvent {
+        at: value_of(ColumnSource::Value(policy.event.time)).and_then(text_of),
+        id: id.or_else(|| text_of(output(OutputField::Id)?)),
+        action: output(OutputField::Action).and_then(text_of),
+        score: output(OutputField::Score).and_then(numeric),
+        level: output(OutputField::Level).and_then(text_of),
+        values: named(table, &values).into(),
+        ..HistoryEvent::default()
+    })
 }
 
 /// Decodes a row. Returns `None` if the table was altered after the row was read.
@@ -447,23 +451,28 @@ fn named(table: &TableDef, values: &[Value]) -> Map<String, Json> {
 }
 
 /// Formats an entity's row, balances and events for one policy.
-pub fn history(policy: &Policy, catalog: &Catalog, entity: usize, history: &EntityHistory) -> Json {
+pub fn history(
+    policy: &Policy,
+    catalog: &Catalog,
+    entity: usize,
+    history: &EntityHistory,
+) -> EntityHistoryPage {
     let path = &policy.sources.entities[entity];
     let row = path.row.zip(history.row.as_ref()).and_then(|(table, row)| {
         let table = catalog.table(table);
         Some(named(table, &values_of(table, row)?))
     });
     let balances = history.balances.iter().map(|balance| (balance.ledger.clone(), balance.points.into()));
-    json!({
-        "kind": path.name,
-        "pack": policy.id.pack,
-        "policy": policy.id.name,
-        "description": history.description,
-        "row": row,
-        "ledgers": balances.collect::<Map<_, _>>(),
-        "events": history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect::<Json>(),
-        "before": history.next_page_us.map(exact_time),
-    })
+    EntityHistoryPage {
+        kind: path.name.clone(),
+        pack: policy.id.pack.clone(),
+        policy: policy.id.name.clone(),
+        description: history.description.clone(),
+        row,
+        ledgers: balances.collect(),
+        events: history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect(),
+        before: history.next_page_us.map(exact_time),
+    }
 }
 
 /// Formats a timestamp with microsecond precision, for use as a page cursor.
@@ -472,29 +481,34 @@ fn exact_time(at_us: i64) -> String {
 }
 
 /// Formats an event row together with its decision.
-pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Option<Json> {
+pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Option<HistoryEvent> {
     let mut shown = event(policy, catalog, &past.row)?;
     if past.id.is_some() || past.record.is_some() {
-        shown["id"] = json!(past.id);
+        shown.id = past.id.clone();
     }
     if let Some(record) = &past.record {
-        (shown["what"], shown["values"]) = (json!(record.summary), record.values.clone());
+        (shown.what, shown.values) = (Some(record.summary.clone()), record.values.clone());
     }
     if let Some(decision) = &decision_of(past) {
-        // Another policy that shares the table may have made the decision.
-        let StoredDecision { evaluation, ruleset, .. } = decision;
-        (shown["pack"], shown["policy"]) = (json!(decision.pack), json!(decision.policy));
-        if let Some(effective_reasons) = effective_reasons_for(policy, decision) {
-            shown["grounds"] = json!(effective_reasons);
-        }
-        shown["ruleset"] = ruleset.to_string().into();
-        (shown["action"], shown["outcome"]) =
-            (json!(evaluation.action), json!(outcome_name(evaluation.outcome)));
-        (shown["score"], shown["level"]) = (json!(evaluation.score), json!(evaluation.level));
-        (shown["reasons"], shown["rules"]) = (json!(evaluation.reasons), json!(evaluation.rules));
-    } else if let Some(action) = shown["action"].as_str().filter(|_| past.record.is_none()) {
+        let evaluation = &decision.evaluation;
+        return Some(HistoryEvent {
+            action: Some(evaluation.action.to_string()),
+            score: evaluation.score.map(|score| Numeric::Number(score.into())),
+            level: evaluation.level.as_deref().map(String::from),
+            // Another policy that shares the table may have made the decision.
+            pack: Some(decision.pack.to_string()),
+            policy: Some(decision.policy.to_string()),
+            grounds: effective_reasons_for(policy, decision),
+            ruleset: Some(decision.ruleset.to_string()),
+            outcome: Some(Some(outcome_name(evaluation.outcome).to_string())),
+            reasons: Some(strings(evaluation.reasons.iter())),
+            rules: Some(strings(&evaluation.rules)),
+            ..shown
+        });
+    }
+    if let Some(action) = shown.action.as_deref().filter(|_| past.record.is_none()) {
         let outcome = policy.logic.outcome(action);
-        shown["outcome"] = json!((outcome != Outcome::None).then(|| outcome_name(outcome)));
+        shown.outcome = Some((outcome != Outcome::None).then(|| outcome_name(outcome).to_string()));
     }
     Some(shown)
 }
@@ -509,31 +523,28 @@ fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
 }
 
 /// Returns the [`summary`] of an event that a custom procedure decided.
-pub fn summarize_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
+pub fn summarize_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionSummary> {
     let mut shown = summary(&DecisionId::default(), &decision_of(past)?, Some(policy));
-    shown.insert("id".to_string(), json!(past.id));
-    shown.insert("what".to_string(), json!(past.record.as_ref()?.summary));
+    (shown.decision.id, shown.what) = (past.id.clone()?, Some(past.record.as_ref()?.summary.clone()));
     Some(shown)
 }
 
 /// Explains an event that a custom procedure decided.
-pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Map<String, Json>> {
-    let (decision, record) = (decision_of(past)?, past.record.as_ref()?);
-    let mut explained = match record.failed_check {
-        None => explain(&DecisionId::default(), &decision, policy),
-        Some(_) => Map::from_iter([("sentence".to_string(), sentence(&decision, None).into())]),
+pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionExplanation> {
+    let (id, decision, record) = (DecisionId::default(), decision_of(past)?, past.record.as_ref()?);
+    let explained = match record.failed_check {
+        None => explain(&id, &decision, policy),
+        Some(_) => DecisionExplanation { rules: Vec::new(), ..outline(&id, &decision, policy) },
     };
-    let rules = explained.remove("rules").unwrap_or(json!([]));
-    explained.extend(summarize_recorded(policy, past)?);
-    let more = [
-        ("rules", rules),
-        ("values", record.values.clone()),
-        ("passed", json!(record.passed)),
-        ("judged_again", json!(record.failed_check.is_none())),
-        ("judged_otherwise", json!(past.has_different_outcome)),
-    ];
-    explained.extend(more.map(|(name, value)| (name.to_string(), value)));
-    Some(explained)
+    Some(DecisionExplanation {
+        decision: DecisionFields { id: past.id.clone()?, ..explained.decision },
+        values: record.values.clone(),
+        what: Some(record.summary.clone()),
+        passed: Some(record.passed.clone()),
+        judged_again: Some(record.failed_check.is_none()),
+        judged_otherwise: Some(past.has_different_outcome),
+        ..explained
+    })
 }
 
 /// Converts a value to JSON in the same format as policy responses.
@@ -550,9 +561,18 @@ pub fn json_of(value: &Value) -> Json {
     parsed.unwrap_or_else(|| Json::String(raw.get().to_string()))
 }
 
-fn text_of(value: Json) -> String {
-    match value {
-        Json::String(text) => text,
-        other => other.to_string(),
+/// Converts a numeric value like [`json_of`]. Returns `None` for NULL.
+pub(crate) fn numeric(value: &Value) -> Option<Numeric> {
+    match json_of(value) {
+        Json::Number(number) => Some(Numeric::Number(number)),
+        _ => text_of(value).map(Numeric::Text),
+    }
+}
+
+fn text_of(value: &Value) -> Option<String> {
+    match json_of(value) {
+        Json::Null => None,
+        Json::String(text) => Some(text),
+        other => Some(other.to_string()),
     }
 }

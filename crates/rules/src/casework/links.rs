@@ -1,11 +1,11 @@
 //! Finds linked entities, such as the accounts that share a device with a given account, up to two hops away.
 
 use crate::{
-    model::{DataSources, Policies, Policy, PolicyId, PolicyName, text_of},
+    model::{DataSources, Policies, Policy, PolicyId, PolicyName, json_message, text_of},
     runtime::{inputs::StoreInputs, system_tables::Partitions},
 };
 use rustc_hash::FxHashSet;
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::MultiTx};
 use tollgate_schema::{
@@ -14,6 +14,7 @@ use tollgate_schema::{
     suggest::did_you_mean,
     value::Value,
 };
+use utoipa::ToSchema;
 
 /// The scan limits per entity and per search. A search blocks all partitions, so it reads only the newest
 /// events.
@@ -22,7 +23,7 @@ const EVENTS_MAX: usize = 5_000;
 
 system_call! {
     /// Returns the entities that the policy's events link to a given entity.
-    LinksFind("@Links") -> Json {
+    LinksFind("@Links") -> EntityLinks {
         policy: PolicyName,
         entity: String,
         key: String,
@@ -31,6 +32,29 @@ system_call! {
         depth: u16,
     }
 }
+
+/// The entities that are linked to a given entity.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EntityLinks {
+    pub links: Vec<EntityLink>,
+    /// False if a scan limit was reached, so that older events may contain more links.
+    pub complete: bool,
+}
+
+/// A link between two entities that share a third, such as a device.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct EntityLink {
+    /// The key of the linked entity.
+    pub key: String,
+    /// The key of the shared entity.
+    pub shares: String,
+    /// The key of the entity from which the link was found.
+    pub with: String,
+    /// The number of hops from the start of the search.
+    pub depth: u16,
+}
+
+json_message!(EntityLinks);
 
 /// The indexes of an entity and of its history over the policy's event table.
 type Side = (usize, usize);
@@ -43,7 +67,7 @@ struct Search<'a, 's> {
     is_complete: bool,
 }
 
-pub(crate) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -> Result<Json, Abort> {
+pub(crate) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -> Result<EntityLinks, Abort> {
     let policy = policies.find(&call.policy)?;
     let partitions = Partitions::all(tx, &policy.sources);
     let mut search = Search { policy, partitions, seen: FxHashSet::default(), events: 0, is_complete: true };
@@ -57,13 +81,18 @@ pub(crate) fn find(policies: &Policies, tx: &mut MultiTx<'_>, call: LinksFind) -
         for from in std::mem::take(&mut reached) {
             for shared in search.neighbors(origin, &from, via) {
                 for key in search.neighbors(via, &shared, origin) {
-                    links.push(json!({ "key": key.to_string(), "shares": shared.to_string(), "with": from.to_string(), "depth": depth }));
+                    links.push(EntityLink {
+                        key: key.to_string(),
+                        shares: shared.to_string(),
+                        with: from.to_string(),
+                        depth,
+                    });
                     reached.push(key);
                 }
             }
         }
     }
-    Ok(json!({ "links": links, "complete": search.is_complete }))
+    Ok(EntityLinks { links, complete: search.is_complete })
 }
 
 impl Search<'_, '_> {

@@ -8,4 +8,6 @@ pub(crate) mod historical_pack;
 pub mod histories;
 pub mod links;
 pub mod masking;
+pub mod overview;
+pub mod responses;
 pub mod reviews;

@@ -1,7 +1,10 @@
 //! The manual review queue. A review is open, claimed by one reviewer, or closed with a verdict. The verdict
 //! becomes the event's label unless the event already has one.
 
-use super::explanation;
+use super::{
+    explanation,
+    responses::{Review, ReviewPage},
+};
 use crate::{
     model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
     runtime::{
@@ -9,8 +12,7 @@ use crate::{
         system_tables::{IndexKey, Partitions, id_of},
     },
 };
-use serde_json::{Value as Json, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
@@ -23,11 +25,11 @@ use tollgate_storage::typed::Access;
 /// The page size of a review list.
 const SHOWN_MAX: usize = 100;
 
-pub(crate) const STATES: [&str; 3] = ["open", "claimed", "closed"];
+pub(crate) const STATES: [ReviewState; 3] = [ReviewState::Open, ReviewState::Claimed, ReviewState::Closed];
 
 system_call! {
     /// Returns the oldest reviews in `state` whose decisions were made after `after_us`.
-    ReviewsList("@Reviews") -> Json {
+    ReviewsList("@Reviews") -> ReviewPage {
         policy: PolicyName,
         state: ReviewState,
         after_us: i64,
@@ -36,7 +38,7 @@ system_call! {
 
 system_call! {
     /// Claims, releases or closes a review and returns it. The result is empty if there is none to claim.
-    ReviewWork("@ReviewWork") -> Json {
+    ReviewWork("@ReviewWork") -> ReviewPage {
         policy: PolicyName,
         /// The event or decision ID. If `None`, selects the review that the reviewer has already claimed, or
         /// else the oldest open one.
@@ -50,19 +52,6 @@ system_call! {
 
 /// The decision ID and partition of a review.
 type ReviewLocation = (DecisionId, usize);
-
-/// Returns the settings of a policy's review queue, or `None` if it has no queue.
-pub(crate) fn describe_queue(policy: &Policy) -> Option<Json> {
-    let per_day = policy.outputs.reviews_per_day?;
-    Some(json!({
-        "pack": policy.id.pack,
-        "policy": policy.id.name,
-        "a_day": per_day,
-        "within_s": policy.outputs.review_within_us / 1_000_000,
-        "money": policy.event.money.map(|money| policy.event.names[money].as_str()),
-        "fraud": policy.event.fraud,
-    }))
-}
 
 struct Queue<'a, 's> {
     policy: &'a Arc<Policy>,
@@ -135,7 +124,7 @@ impl<'a, 's> Queue<'a, 's> {
         best.ok_or_else(|| Abort::user(format!("{} has no review with ID {text}", self.policy.id.full_name)))
     }
 
-    fn render(&mut self, locations: &[ReviewLocation]) -> Result<Json, Abort> {
+    fn render(&mut self, locations: &[ReviewLocation]) -> Result<ReviewPage, Abort> {
         let mut shown = Vec::new();
         for (id, partition) in locations {
             let tx = self.partitions.at(*partition);
@@ -144,20 +133,20 @@ impl<'a, 's> Queue<'a, 's> {
             let event = &self.policy.event;
             let money = decision.as_ref().zip(event.money);
             let money =
-                money.map(|(decision, money)| explanation::json_of(&decision.event_for(event)[money]));
-            shown.push(json!({
-                "id": hex(id),
-                "at": iso(row.at()),
-                "due": iso(row.at() + self.policy.outputs.review_within_us),
-                "money": money,
-                "state": STATES.get(row.state() as usize),
-                "reviewer": row.reviewer(),
-                "verdict": row.verdict(),
-                "note": row.note(),
-                "decision": decision.map(|decision| explanation::summary(id, &decision, Some(self.policy))),
-            }));
+                money.and_then(|(decision, money)| explanation::numeric(&decision.event_for(event)[money]));
+            shown.push(Review {
+                id: hex(id),
+                at: iso(row.at()),
+                due: iso(row.at() + self.policy.outputs.review_within_us),
+                money,
+                state: STATES.get(row.state() as usize).copied(),
+                reviewer: row.reviewer().map(String::from),
+                verdict: row.verdict().map(String::from),
+                note: row.note().map(String::from),
+                decision: decision.map(|decision| explanation::summary(id, &decision, Some(self.policy))),
+            });
         }
-        Ok(json!({ "reviews": shown }))
+        Ok(ReviewPage { reviews: shown })
     }
 
     fn change(&mut self, (id, partition): ReviewLocation, call: &ReviewWork) -> Result<(), Abort> {
@@ -207,12 +196,20 @@ impl<'a, 's> Queue<'a, 's> {
     }
 }
 
-pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewsList) -> Result<Json, Abort> {
+pub(crate) fn list(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: ReviewsList,
+) -> Result<ReviewPage, Abort> {
     let mut queue = Queue::new(policies, tx, &call.policy)?;
     queue.render(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
 }
 
-pub(crate) fn update(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork) -> Result<Json, Abort> {
+pub(crate) fn update(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: ReviewWork,
+) -> Result<ReviewPage, Abort> {
     let mut queue = Queue::new(policies, tx, &call.policy)?;
     if call.verdict.is_some() != (call.state == ReviewState::Closed) {
         return Err(Abort::user("a verdict is required to close a review and is not allowed otherwise"));
@@ -240,28 +237,4 @@ pub(crate) fn update(policies: &Policies, tx: &mut MultiTx<'_>, call: ReviewWork
     };
     location.into_iter().try_for_each(|location| queue.change(location, &call))?;
     queue.render(location.as_slice())
-}
-
-/// Lists the review queues, ledgers and lists, for analysts who lack permission to read the rules.
-pub fn casework_summary(policies: &Policies) -> Json {
-    let queues: Vec<Json> = policies.iter().filter_map(|policy| describe_queue(policy)).collect();
-    // Several policies of a pack may use one ledger.
-    let mut declared: BTreeMap<&str, Json> = BTreeMap::new();
-    let mut lists: Vec<Json> = Vec::new();
-    for policy in policies.iter() {
-        for ledger in policy.sources.entities.iter().flat_map(|entity| &entity.ledgers) {
-            declared.insert(&ledger.full_name, ledger.describe(&policy.id.pack));
-        }
-        lists.extend(policy.sources.lists.iter().map(|list| {
-            json!({
-                "list": list.name,
-                "of": list.column,
-                "match": list.matching,
-                "pack": policy.id.pack,
-                "policy": policy.id.name,
-            })
-        }));
-    }
-    let declared: Vec<Json> = declared.into_values().collect();
-    json!({ "queues": queues, "ledgers": declared, "lists": lists })
 }

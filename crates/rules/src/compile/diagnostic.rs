@@ -7,7 +7,8 @@ use std::{fmt, ops::Range};
 const DIAGNOSTICS_MAX: usize = 1_000;
 
 /// An error or warning with its source location.
-#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
+#[schema(as = PackDiagnostic)]
 pub struct Diagnostic {
     /// The file's name in the pack.
     pub file: String,

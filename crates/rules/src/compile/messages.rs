@@ -4,7 +4,8 @@ use super::PolicyCompiler;
 use crate::{
     formats::{iso8583, iso20022},
     model::{
-        Conversion, Dialect, Encoding, EventTable, Format, HttpEndpoint, Input, KafkaEndpoint, TOKEN_BYTES,
+        Conversion, Dialect, Encoding, EventTable, Format, HttpEndpoint, Input, KafkaEndpoint, SchemaFormat,
+        TOKEN_BYTES,
     },
 };
 use tollgate_procedures::transaction::Outcome;
@@ -57,7 +58,11 @@ impl PolicyCompiler<'_> {
             }
         }
         if let (Some(endpoint), Some(declared)) = (kafka, &definition.kafka) {
-            endpoint.format = self.format(declared.format.as_ref());
+            match declared.format.as_ref().map(|name| name.get_ref().as_str()) {
+                Some("avro") => endpoint.schema_format = Some(SchemaFormat::Avro),
+                Some("protobuf") => endpoint.schema_format = Some(SchemaFormat::Protobuf),
+                _ => endpoint.format = self.format(declared.format.as_ref()),
+            }
             // ISO field names never equal column names, so default to the HTTP mapping.
             match http.filter(|_| declared.record.is_none()) {
                 Some(http) if !matches!(endpoint.format, Format::Json) => {
@@ -96,7 +101,8 @@ impl PolicyCompiler<'_> {
             "iso8583-binary" => Encoding::Binary,
             "iso8583-bcd" => Encoding::Bcd,
             other => {
-                let known = "json, iso8583, iso8583-binary, iso8583-bcd, iso20022";
+                let known =
+                    "json, iso8583, iso8583-binary, iso8583-bcd, iso20022, or in [kafka] avro or protobuf";
                 self.diagnostics.error(
                     name.span().start,
                     format!("unknown event format '{other}'; expected one of {known}"),

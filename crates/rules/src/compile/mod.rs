@@ -39,8 +39,8 @@ use crate::{
 };
 use context::CompileContext;
 use event::EventColumns;
+use ring::digest::{self, SHA256};
 use rustc_hash::FxBuildHasher;
-use sha2::{Digest, Sha256};
 use std::hash::BuildHasher;
 pub use timing::parse_duration_us;
 use tollgate_cel::{Compiler, budget};
@@ -62,27 +62,27 @@ pub struct CompiledPack {
 pub const TEST_SUFFIX: &str = ".test.toml";
 
 /// Hashes a pack's files, excluding test cases and attachments.
-fn hash(pack: &PackDef) -> Sha256 {
-    let mut hash = Sha256::new();
+fn hash(pack: &PackDef) -> [u8; 32] {
+    let mut hash = digest::Context::new(&SHA256);
     for (name, text) in
         pack.files.iter().filter(|(name, _)| !name.ends_with(TEST_SUFFIX) && !is_attachment(name))
     {
         for part in [name, text] {
-            hash.update((part.len() as u64).to_le_bytes());
-            hash.update(part);
+            hash.update(&(part.len() as u64).to_le_bytes());
+            hash.update(part.as_ref());
         }
     }
-    hash
+    hash.finish().as_ref().try_into().expect("a SHA-256 hash has 32 bytes")
 }
 
 /// Returns the full SHA-256 digest of a pack's rules, in hexadecimal.
 pub fn sha256(pack: &PackDef) -> String {
-    format!("{:x}", hash(pack).finalize())
+    hash(pack).iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns the short ID of a pack's rules: the first 64 bits of [`sha256`]. It is not collision-resistant.
 pub fn ruleset(pack: &PackDef) -> Ruleset {
-    let hash: [u8; 32] = hash(pack).finalize().into();
+    let hash = hash(pack);
     // Rulesets are stored in BIGINT columns, where `i64::MIN` represents NULL.
     let number = i64::from_be_bytes(hash[..8].try_into().expect("the slice has 8 bytes"));
     Ruleset(number.max(i64::MIN + 1))
@@ -448,6 +448,7 @@ impl PolicyCompiler<'_> {
             topic,
             on_error,
             format: Default::default(),
+            schema_format: None,
             inputs: self.inputs(event, kafka.record.as_ref()),
         })
     }

@@ -14,7 +14,7 @@ use crate::{
     sha256,
 };
 use serde::{Deserialize, Serialize};
-use serde_json::{Value as Json, json};
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
 use tollgate_cel::format_duration;
 use tollgate_procedures::{
@@ -26,6 +26,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{catalog::PackDef, ddl};
 use tollgate_storage::{Store, typed::Access};
+use utoipa::ToSchema;
 
 /// The limit on returned history entries. Deployments, rollbacks and demotions share one such limit, and all
 /// other entries share a second one.
@@ -59,6 +60,11 @@ const KINDS: [(DeploymentKind, &str); 6] = [
 ];
 
 impl DeploymentKind {
+    /// Returns the name used in rows, responses and the server log.
+    pub fn name(self) -> &'static str {
+        KINDS[self as usize].1
+    }
+
     /// Returns the kind of a row, or `None` if a newer release wrote an unknown kind.
     fn of(entry: &TollgateDeploymentsRef<'_>) -> Option<DeploymentKind> {
         KINDS.into_iter().find(|(_, word)| *word == entry.kind()).map(|(kind, _)| kind)
@@ -133,31 +139,58 @@ impl DeploymentTerms {
     fn guard_duration(&self) -> Option<String> {
         self.guard.as_ref().map(|guard| format_duration(guard.lasts_us))
     }
+}
 
-    fn to_json(&self) -> Json {
-        json!({
-            "rollback": self.is_rollback,
-            "guard": self.guard_duration(),
-            "reinstate": self.reinstates,
-            "command": self.command(),
-        })
-    }
+/// An entry in a pack's deployment history.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DeploymentEntry {
+    /// The time of the change.
+    pub at: String,
+    /// One of `deployment`, `rollback`, `proposal`, `shadow`, `end of shadow` and `demotion`.
+    pub kind: &'static str,
+    /// The pack version.
+    pub ruleset: String,
+    /// The full hash of the files, for a proposal.
+    pub sha256: Option<String>,
+    pub author: Option<String>,
+    pub note: Option<String>,
+    pub terms: Option<ProposalTerms>,
+}
+
+/// The options of a proposal, which its approver must repeat.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ProposalTerms {
+    /// Whether a rollback is proposed.
+    pub rollback: bool,
+    /// The guard period, such as `1d`.
+    pub guard: Option<String>,
+    /// Whether demoted rules would be reinstated.
+    pub reinstate: bool,
+    /// The equivalent CLI subcommand, such as `deploy --guard 1d`.
+    pub command: String,
 }
 
 /// The fields that a proposal stores next to its [`DeploymentTerms`]. Older versions did not write them.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 struct Endorsement {
     sha256: String,
     proposer: Json,
 }
 
+/// The JSON that a proposal stores in [`Deployment::guards`].
+#[derive(Serialize)]
+struct StoredProposal<'a> {
+    #[serde(flatten)]
+    terms: &'a DeploymentTerms,
+    #[serde(flatten)]
+    endorsement: Endorsement,
+}
+
 impl Propose {
     /// Creates a proposal. `proposer` is an opaque identity, which is authorized again at the approval.
     pub fn new(mut proposal: Deployment, terms: &DeploymentTerms, pack: &PackDef, proposer: Json) -> Propose {
-        let mut stored = json!(terms);
-        stored["sha256"] = sha256(pack).into();
-        stored["proposer"] = proposer;
-        proposal.guards = Some(stored.to_string());
+        let stored = StoredProposal { terms, endorsement: Endorsement { sha256: sha256(pack), proposer } };
+        proposal.guards = Some(serde_json::to_string(&stored).expect("all map keys are strings"));
         let mut pack = pack.clone();
         pack.files.retain(|(name, _)| !name.ends_with(TEST_SUFFIX));
         Propose { proposal, ddl: ddl::pack_text(&pack) }
@@ -189,16 +222,22 @@ impl Deployment {
         })
     }
 
-    pub fn to_json(&self) -> Json {
-        json!({
-            "at": iso(self.at_us),
-            "kind": KINDS[self.kind as usize].1,
-            "ruleset": Ruleset(self.ruleset).to_string(),
-            "sha256": self.endorsement().map(|endorsement| endorsement.sha256),
-            "author": self.author,
-            "note": self.note,
-            "terms": self.terms().as_ref().map(DeploymentTerms::to_json),
-        })
+    /// Returns the entry as the HTTP API shows it.
+    pub fn describe(&self) -> DeploymentEntry {
+        DeploymentEntry {
+            at: iso(self.at_us),
+            kind: self.kind.name(),
+            ruleset: Ruleset(self.ruleset).to_string(),
+            sha256: self.endorsement().map(|endorsement| endorsement.sha256),
+            author: self.author.clone(),
+            note: self.note.clone(),
+            terms: self.terms().map(|terms| ProposalTerms {
+                rollback: terms.is_rollback,
+                guard: terms.guard_duration(),
+                reinstate: terms.reinstates,
+                command: terms.command(),
+            }),
+        }
     }
 
     /// Returns the terms of a proposal. Proposals from releases that did not store terms get the defaults.
@@ -324,9 +363,8 @@ pub fn history(store: &Store, pack: &str) -> Vec<Deployment> {
 pub fn begin_history(store: &mut Store, active: &Deployment) -> Result<(), Abort> {
     let tables = SystemTables::new(store.catalog());
     let tx = tables.tx(store, 0);
-    let is_new = rows(tx.store(), &active.pack)
-        .iter()
-        .all(|entry| entry.kind() == KINDS[DeploymentKind::Proposal as usize].1);
+    let is_new =
+        rows(tx.store(), &active.pack).iter().all(|entry| entry.kind() == DeploymentKind::Proposal.name());
     let since_us = tx.read().tollgate_rulesets().get(&active.pack, active.ruleset).map(|stored| stored.at());
     since_us.filter(|_| is_new).map_or(Ok(()), |since_us| record(store, active, since_us))
 }
@@ -340,7 +378,7 @@ pub fn record(store: &mut Store, entry: &Deployment, now_us: i64) -> Result<(), 
         pack: &entry.pack,
         serial,
         at: now_us,
-        kind: KINDS[entry.kind as usize].1,
+        kind: entry.kind.name(),
         ruleset: entry.ruleset,
         author: entry.author.as_deref(),
         note: entry.note.as_deref().map(clip),
@@ -364,6 +402,16 @@ mod tests {
         let tables = SystemTables::new(store.catalog());
         let entries = read(&mut tables.tx(&mut store, 2), DeploymentsRead { pack: pack.name }).unwrap();
         assert_eq!((entries.len(), entries[0].kind), (HISTORY_MAX + 1, DeploymentKind::Deployment));
+    }
+
+    #[test]
+    fn stored_proposal_format_is_stable() {
+        let pack = PackDef { name: "wallet".to_string(), files: Vec::new() };
+        let entry = Deployment::new(&pack, DeploymentKind::Proposal);
+        let stored = Propose::new(entry, &DeploymentTerms::default(), &pack, "ann".into()).proposal.guards;
+        let expected =
+            r#"{"is_rollback":false,"guard":null,"reinstates":false,"sha256":"?","proposer":"ann"}"#;
+        assert_eq!(stored, Some(expected.replace('?', &sha256(&pack))));
     }
 
     #[test]

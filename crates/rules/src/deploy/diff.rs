@@ -1,9 +1,9 @@
 //! Compares two versions of a pack by rule and key, ignoring formatting and comments.
 
 use crate::{TEST_SUFFIX, compile::definition::Members, hex, is_attachment};
+use ring::digest::{SHA256, digest};
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
-use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::Hash,
@@ -12,12 +12,15 @@ use tollgate_cel::models::is_model;
 use tollgate_schema::catalog::PackDef;
 
 /// An addition, removal or change.
-#[derive(Debug, PartialEq, Eq, Serialize)]
+#[derive(Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[schema(as = PackDifference)]
 pub struct Difference {
     pub file: String,
     /// The TOML key, such as `rule.large.when`. Empty for files other than policies.
     pub key: String,
+    /// The old value, or null for an addition.
     pub before: Option<String>,
+    /// The new value, or null for a removal.
     pub after: Option<String>,
 }
 
@@ -95,8 +98,8 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
 
 /// Summarizes a model file by size and hash, because a line diff would be unreadable.
 fn summary(text: &str) -> Option<String> {
-    let hash = Sha256::digest(text);
-    let hash = hex(hash.first_chunk().expect("a SHA-256 hash has at least 16 bytes"));
+    let hash = digest(&SHA256, text.as_bytes());
+    let hash = hex(hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"));
     (!text.is_empty()).then(|| format!("model ({} bytes as text, hash {hash})", text.len()))
 }
 

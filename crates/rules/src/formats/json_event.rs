@@ -40,18 +40,29 @@ pub fn read(
     // Validating UTF-8 once is faster than per string. `from_slice` is used only for its error position.
     let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
     let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
+    let members = inputs.iter().map(|input| objects.find(&input.path).map(|found| found.map(RawValue::get)));
+    convert(members, inputs, parameters, out)
+}
+
+/// Like [`read`], but takes the JSON value of each input, or `None` for a missing one.
+pub fn convert<'a>(
+    members: impl Iterator<Item = Result<Option<&'a str>, MessageError>>,
+    inputs: &[Input],
+    parameters: &[Parameter],
+    out: &mut Vec<u8>,
+) -> Result<(), MessageError> {
     let mut writer = ParamWriter::new(out);
-    for (input, parameter) in inputs.iter().zip(parameters) {
+    for ((input, parameter), found) in inputs.iter().zip(parameters).zip(members) {
         let member_error = |reason| MessageError::Member { member: input.member(), reason };
-        let found = objects.find(&input.path)?;
+        let found = found?;
         if input.conversion == Conversion::Value
-            && let Some(text) = found.and_then(|raw| json::plain_text(raw.get(), parameter.column_type))
+            && let Some(text) = found.and_then(|raw| json::plain_text(raw, parameter.column_type))
         {
             writer.put_str(text);
             continue;
         }
         let value = match found {
-            Some(raw) => value_of(raw.get(), input.conversion, parameter).map_err(member_error)?,
+            Some(raw) => value_of(raw, input.conversion, parameter).map_err(member_error)?,
             None if input.conversion == Conversion::Given => Value::from(false),
             None => Value::Null,
         };

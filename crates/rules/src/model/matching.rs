@@ -14,7 +14,10 @@ pub const LIST_MARKER: &str = "";
 const PREFIX_CHARACTERS_MAX: usize = 64;
 
 /// The match mode of a list.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize, serde::Serialize, utoipa::ToSchema,
+)]
+#[schema(as = ListMatching)]
 #[serde(rename_all = "lowercase")]
 pub enum Matching {
     #[default]

@@ -97,8 +97,9 @@ impl OutputField {
 }
 
 message! {
-    /// The state of a review. The discriminant is stored in rows.
-    #[derive(serde::Deserialize)]
+    /// The state of a review.
+    // The discriminant is stored in rows.
+    #[derive(serde::Serialize, serde::Deserialize, utoipa::ToSchema)]
     #[serde(rename_all = "lowercase")]
     enum ReviewState {
         Open,

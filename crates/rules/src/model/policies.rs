@@ -14,9 +14,12 @@ pub struct Policies(Arc<[Arc<Policy>]>);
 
 message! {
     /// The qualified name of a policy.
-    #[derive(serde::Deserialize)]
+    #[derive(serde::Deserialize, utoipa::IntoParams)]
+    #[into_params(parameter_in = Path)]
     struct PolicyName {
+        /// The pack name.
         pack: String,
+        /// The policy name.
         policy: String,
     }
 }

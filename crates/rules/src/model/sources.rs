@@ -132,8 +132,10 @@ pub struct ListUse {
     pub(crate) is_provisional: bool,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum LedgerKind {
+/// The type of a ledger.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum LedgerKind {
     Penalty,
     Reward,
     Tag,

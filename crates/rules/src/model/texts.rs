@@ -1,7 +1,6 @@
 //! A decision's reasons or advice, packed into one string so that a rule match does not allocate.
 
 use rustc_hash::FxBuildHasher;
-use serde::{Serialize, Serializer};
 use std::hash::BuildHasher as _;
 
 /// The size limit for a decision's combined reasons, and for its customer message. Both can include caller
@@ -151,12 +150,6 @@ impl<'a> FromIterator<&'a str> for Texts {
         let mut texts = Texts::default();
         all.into_iter().for_each(|text| texts.push(text));
         texts
-    }
-}
-
-impl Serialize for Texts {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.iter())
     }
 }
 

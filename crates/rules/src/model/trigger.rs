@@ -40,8 +40,18 @@ pub struct KafkaEndpoint {
     /// If `None`, the topic's properties apply.
     pub on_error: Option<OnError>,
     pub format: Format,
+    /// The encoding of records that need a registered schema. Their fields are converted like JSON members,
+    /// so `format` is then JSON.
+    pub schema_format: Option<SchemaFormat>,
     /// The location of each parameter in the record.
     pub inputs: Vec<Input>,
+}
+
+/// A record format whose schemas are in the schema registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SchemaFormat {
+    Avro,
+    Protobuf,
 }
 
 /// Path prefixes that the server reserves.
@@ -49,6 +59,7 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/session",
     "/api/v1/users",
     "/api/v1/roles",
+    "/api/v1/api-keys",
     "/api/v1/audit",
     "/api/v1/procedures",
     "/api/v1/streams",

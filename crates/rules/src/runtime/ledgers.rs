@@ -10,10 +10,11 @@ use super::{
     system_tables::{IndexKey, Partitions, id_of, random_id},
 };
 use crate::model::{
-    DataSources, DecisionId, EntityPath, Ledger, LedgerKind, Policies, clip, decision_id, hex, iso, parse_id,
-    text_of,
+    DataSources, DecisionId, EntityPath, Ledger, LedgerKind, Policies, clip, decision_id, hex, iso,
+    json_message, parse_id, text_of,
 };
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef},
@@ -22,6 +23,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{catalog::TableId, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
 use tollgate_storage::{Store, key, typed::Access};
+use utoipa::ToSchema;
 
 /// The highest allowed cap. Each entry has at least one point, so this also bounds the entries that a rule
 /// reads.
@@ -35,7 +37,11 @@ const BY_HOLDER: usize = 0;
 const BY_STATE: usize = 1;
 
 message! {
-    /// The state of a ledger entry. The discriminant is stored in rows.
+    /// The state of a ledger entry.
+    // The discriminant is stored in rows.
+    #[derive(Serialize, Deserialize, ToSchema)]
+    #[serde(rename_all = "lowercase")]
+    #[schema(as = LedgerEntryState)]
     enum EntryState {
         Given,
         /// Under appeal. The entry stays active while the appeal is pending.
@@ -45,7 +51,63 @@ message! {
     }
 }
 
-const STATES: [&str; 4] = ["given", "appealed", "upheld", "revoked"];
+const STATES: [(EntryState, &str); 4] = [
+    (EntryState::Given, "given"),
+    (EntryState::Appealed, "appealed"),
+    (EntryState::Upheld, "upheld"),
+    (EntryState::Revoked, "revoked"),
+];
+
+/// A holder's balance and latest entries in one ledger.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct HolderStatement {
+    /// The entity key.
+    pub holder: String,
+    /// The current points, after decay and the ledger's cap.
+    pub balance: i64,
+    /// The entries that expire last, including expired and revoked ones.
+    pub entries: Vec<LedgerEntry>,
+}
+
+/// The oldest ledger entries with a pending appeal.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct PendingAppeals {
+    pub entries: Vec<LedgerEntry>,
+}
+
+/// A penalty, reward or tag.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct LedgerEntry {
+    /// The entry ID.
+    pub entry: String,
+    /// The entity key.
+    pub holder: String,
+    /// The creation time.
+    pub at: String,
+    /// The expiration time.
+    pub until: String,
+    /// The original points.
+    pub points: i64,
+    /// The current points after decay, or 0 if the entry is expired or revoked.
+    pub worth: i64,
+    /// The ID of the decision that created the entry.
+    pub decision: Option<String>,
+    /// The rule that created the entry.
+    pub rule: Option<String>,
+    /// The reason for the entry. It is masked if it may contain personal data.
+    pub reason: Option<String>,
+    /// The user who created a manual entry.
+    pub author: Option<String>,
+    pub state: Option<EntryState>,
+    /// The reason for the appeal.
+    pub appeal: Option<String>,
+    /// The reason for upholding or revoking the entry.
+    pub ruling: Option<String>,
+    /// The user who upheld or revoked the entry.
+    pub ruled_by: Option<String>,
+}
+
+json_message!(HolderStatement, PendingAppeals);
 
 #[derive(Clone, Copy, Default)]
 pub(crate) struct NewEntry<'a> {
@@ -161,24 +223,6 @@ pub(crate) fn set_state(
 }
 
 impl Ledger {
-    /// Returns the ledger's declaration as JSON.
-    pub(crate) fn describe(&self, pack: &str) -> Json {
-        let kind = match self.kind {
-            LedgerKind::Penalty => "penalty",
-            LedgerKind::Reward => "reward",
-            LedgerKind::Tag => "tag",
-        };
-        json!({
-            "pack": pack,
-            "ledger": self.name,
-            "kind": kind,
-            "of": self.entity,
-            "lasts_s": self.duration_us / 1_000_000,
-            "decays": self.decays,
-            "most": self.max_points,
-        })
-    }
-
     pub(crate) fn balance(&self, store: &Store, holder: &str, now_us: i64) -> i64 {
         if !may_have_entries(store, self.table, &self.full_name, holder) {
             return 0;
@@ -246,31 +290,30 @@ impl Ledger {
         new.write(tx, &self.full_name).map(|()| true)
     }
 
-    fn statement(&self, tx: &Tx<'_>, holder: &str) -> Json {
+    fn statement(&self, tx: &Tx<'_>, holder: &str) -> HolderStatement {
         let (store, now_us) = (tx.store(), tx.now_us());
         let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
-        let latest: Vec<Json> =
-            all.iter().rev().take(SHOWN_MAX).map(|entry| self.entry_json(entry, now_us)).collect();
-        json!({ "holder": holder, "balance": self.balance(store, holder, now_us), "entries": latest })
+        let entries = all.iter().rev().take(SHOWN_MAX).map(|entry| self.describe(entry, now_us)).collect();
+        HolderStatement { holder: holder.to_string(), balance: self.balance(store, holder, now_us), entries }
     }
 
-    fn entry_json(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> Json {
-        json!({
-            "entry": hex(&id_of(entry.id())),
-            "holder": entry.holder(),
-            "at": iso(entry.at()),
-            "until": iso(entry.until()),
-            "points": entry.points(),
-            "worth": self.current_points(entry, now_us),
-            "decision": entry.decision().map(|id| hex(&id_of(id))),
-            "rule": entry.rule_name(),
-            "reason": entry.reason(),
-            "author": entry.author(),
-            "state": STATES.get(entry.state() as usize),
-            "appeal": entry.appeal(),
-            "ruling": entry.ruling(),
-            "ruled_by": entry.ruled_by(),
-        })
+    fn describe(&self, entry: &TollgateLedgersRef<'_>, now_us: i64) -> LedgerEntry {
+        LedgerEntry {
+            entry: hex(&id_of(entry.id())),
+            holder: entry.holder().to_string(),
+            at: iso(entry.at()),
+            until: iso(entry.until()),
+            points: entry.points(),
+            worth: self.current_points(entry, now_us),
+            decision: entry.decision().map(|id| hex(&id_of(id))),
+            rule: entry.rule_name().map(String::from),
+            reason: entry.reason().map(String::from),
+            author: entry.author().map(String::from),
+            state: STATES.get(entry.state() as usize).map(|(state, _)| *state),
+            appeal: entry.appeal().map(String::from),
+            ruling: entry.ruling().map(String::from),
+            ruled_by: entry.ruled_by().map(String::from),
+        }
     }
 }
 
@@ -293,24 +336,28 @@ pub(crate) fn revoke_rewards(
 
 message! {
     /// A reference to a holder's account in a ledger.
-    #[derive(serde::Deserialize)]
+    #[derive(Deserialize, utoipa::IntoParams)]
+    #[into_params(parameter_in = Path)]
     struct Holding {
+        /// The pack name.
         pack: String,
+        /// The name of the penalty, reward or tag.
         ledger: String,
+        /// The entity key.
         holder: String,
     }
 }
 
 system_call! {
     /// Returns a holder's statement: the balance and the latest entries.
-    LedgerStatement("@LedgerStatement") -> Json {
+    LedgerStatement("@LedgerStatement") -> HolderStatement {
         holding: Holding,
     }
 }
 
 system_call! {
     /// Returns the oldest entries with a pending appeal.
-    LedgerAppeals("@LedgerAppeals") -> Json {
+    LedgerAppeals("@LedgerAppeals") -> PendingAppeals {
         pack: String,
         ledger: String,
     }
@@ -318,7 +365,7 @@ system_call! {
 
 system_call! {
     /// Adds a manual entry and returns the holder's statement.
-    LedgerGive("@LedgerGive") -> Json {
+    LedgerGive("@LedgerGive") -> HolderStatement {
         holding: Holding,
         points: u32,
         /// The entry's lifetime. Defaults to the ledger's.
@@ -332,7 +379,7 @@ system_call! {
 
 system_call! {
     /// Appeals, upholds or revokes entries, and returns the holder's statement.
-    LedgerDispute("@LedgerDispute") -> Json {
+    LedgerDispute("@LedgerDispute") -> HolderStatement {
         holding: Holding,
         /// The entry ID, or `None` for all active or appealed entries.
         entry: Option<String>,
@@ -359,7 +406,7 @@ impl Holding {
         policies: &Policies,
         tx: &mut MultiTx<'_>,
         work: impl FnOnce(&mut Tx<'_>, &Ledger, &str) -> Result<(), Abort>,
-    ) -> Result<Json, Abort> {
+    ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
         let key = entity.key(&self.holder)?;
         let (holder, tx) = (key.to_string(), &mut tx.partition_of(key));
@@ -372,25 +419,32 @@ pub(crate) fn statement(
     policies: &Policies,
     tx: &mut MultiTx<'_>,
     call: LedgerStatement,
-) -> Result<Json, Abort> {
+) -> Result<HolderStatement, Abort> {
     call.holding.change(policies, tx, |_, _, _| Ok(()))
 }
 
-pub(crate) fn appeals(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerAppeals) -> Result<Json, Abort> {
+pub(crate) fn appeals(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: LedgerAppeals,
+) -> Result<PendingAppeals, Abort> {
     let ((_, ledger), now_us) = (find(policies, &call.pack, &call.ledger)?, tx.now_us());
     let waiting = tx.stores().iter().flat_map(|store| {
         entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });
     let mut waiting: Vec<_> = waiting.collect();
     waiting.sort_by_key(|entry| entry.at());
-    Ok(
-        json!({ "entries": waiting.iter().take(SHOWN_MAX).map(|entry| ledger.entry_json(entry, now_us)).collect::<Json>() }),
-    )
+    let entries = waiting.iter().take(SHOWN_MAX).map(|entry| ledger.describe(entry, now_us)).collect();
+    Ok(PendingAppeals { entries })
 }
 
 const HALF_ID: usize = size_of::<DecisionId>() / 2;
 
-pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) -> Result<Json, Abort> {
+pub(crate) fn give(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: LedgerGive,
+) -> Result<HolderStatement, Abort> {
     call.holding.change(policies, tx, |tx, ledger, holder| {
         // The first half of the ID hashes the idempotency key, and the second half hashes the request.
         let id = call.idempotency_key.as_ref().map(|key| {
@@ -430,7 +484,11 @@ pub(crate) fn give(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerGive) 
     })
 }
 
-pub(crate) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDispute) -> Result<Json, Abort> {
+pub(crate) fn dispute(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: LedgerDispute,
+) -> Result<HolderStatement, Abort> {
     use EntryState::{Appealed, Given, Revoked, Upheld};
     let (from, hint): (&[EntryState], _) = match call.state {
         Given => (&[], "an entry cannot return to this state"),
@@ -450,7 +508,7 @@ pub(crate) fn dispute(policies: &Policies, tx: &mut MultiTx<'_>, call: LedgerDis
         let eligible = selected.filter(|entry| from.iter().any(|state| *state as i8 == entry.state()));
         let ids: Vec<_> = eligible.map(|entry| id_of(entry.id())).collect();
         if ids.is_empty() {
-            let state = STATES[call.state as usize];
+            let state = STATES[call.state as usize].1;
             return Err(Abort::user(format!(
                 "{holder} has no matching entry in {} that can be {state}: {hint}",
                 ledger.full_name

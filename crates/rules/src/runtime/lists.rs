@@ -18,6 +18,7 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{suggest::did_you_mean, value::Value};
 use tollgate_storage::{Store, dynamic, key, typed::Access};
+use utoipa::openapi::{self, Object, OneOf, RefOr, Schema};
 
 /// The index by list and entry.
 const BY_LIST_AND_ENTRY: usize = 0;
@@ -78,6 +79,17 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
 /// A list entry in JSON or TOML. Accepts a string or an integer.
 #[derive(Debug)]
 pub struct EntryText(pub String);
+
+impl utoipa::PartialSchema for EntryText {
+    fn schema() -> RefOr<Schema> {
+        let either = OneOf::builder()
+            .item(Object::with_type(openapi::Type::String))
+            .item(Object::with_type(openapi::Type::Integer));
+        either.description(Some("A list entry.")).into()
+    }
+}
+
+impl utoipa::ToSchema for EntryText {}
 
 impl<'de> Deserialize<'de> for EntryText {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<EntryText, D::Error> {

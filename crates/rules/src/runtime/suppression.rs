@@ -5,8 +5,8 @@ use super::{
     ledgers::{self, EntryState, NewEntry},
     system_tables::random_id,
 };
-use crate::model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, with_text_of};
-use serde_json::{Value as Json, json};
+use crate::model::{DataSources, EventTable, Policies, PolicyName, Rule, iso, json_message, with_text_of};
+use serde::{Deserialize, Serialize};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateLedgers, TollgateLedgersRef},
@@ -15,10 +15,11 @@ use tollgate_procedures::{
 };
 use tollgate_schema::{suggest::did_you_mean, value::Value};
 use tollgate_storage::{Store, typed::Access};
+use utoipa::ToSchema;
 
 system_call! {
     /// Replaces the holder's suppressions. The response lists the rules that are no longer suppressed.
-    Suppress("@Suppress") -> Json {
+    Suppress("@Suppress") -> SuppressionReceipt {
         policy: PolicyName,
         holder: String,
         /// The rules to suppress. If empty, all suppressible rules are suppressed.
@@ -31,14 +32,59 @@ system_call! {
 
 system_call! {
     /// Returns the number of active suppressions, and lists those that expire last.
-    SuppressionsList("@SuppressionsList") -> Json {
+    SuppressionsList("@SuppressionsList") -> SuppressionList {
         policy: PolicyName,
         /// The holder to filter by, if any.
         holder: Option<String>,
     }
 }
 
-pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: SuppressionsList) -> Result<Json, Abort> {
+/// The result of replacing a holder's suppressions.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct SuppressionReceipt {
+    /// The entity key.
+    pub holder: String,
+    /// The suppressed rules. If empty, all suppressible rules are suppressed.
+    pub rules: Vec<String>,
+    /// The start time.
+    pub at: String,
+    /// The expiration time.
+    pub until: String,
+    /// The rules whose earlier suppression has ended. Null stands for all rules.
+    pub ended: Vec<Option<String>>,
+}
+
+/// The active suppressions of a policy.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct SuppressionList {
+    /// The total number, which can exceed the number listed.
+    pub count: usize,
+    /// The suppressions that expire last.
+    pub suppressions: Vec<Suppression>,
+}
+
+/// A temporary exemption of one holder from a rule.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Suppression {
+    /// The entity key.
+    pub holder: String,
+    /// The rule, or null for all suppressible rules.
+    pub rule: Option<String>,
+    /// The start time.
+    pub at: String,
+    /// The expiration time.
+    pub until: String,
+    pub author: Option<String>,
+    pub reason: Option<String>,
+}
+
+json_message!(SuppressionReceipt, SuppressionList);
+
+pub(crate) fn list(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: SuppressionsList,
+) -> Result<SuppressionList, Abort> {
     let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
     let (table, ledger) =
         (policy.sources.system_tables.table_id(TollgateLedgers::ID), &policy.sources.suppressions);
@@ -54,20 +100,22 @@ pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppressions
     }
     active.retain(|entry| ledgers::is_active(entry, now_us));
     active.sort_by_key(|entry| entry.until());
-    let shown = active.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| {
-        json!({
-            "holder": entry.holder(),
-            "rule": entry.rule_name(),
-            "at": iso(entry.at()),
-            "until": iso(entry.until()),
-            "author": entry.author(),
-            "reason": entry.reason(),
-        })
+    let shown = active.iter().rev().take(ledgers::SHOWN_MAX).map(|entry| Suppression {
+        holder: entry.holder().to_string(),
+        rule: entry.rule_name().map(String::from),
+        at: iso(entry.at()),
+        until: iso(entry.until()),
+        author: entry.author().map(String::from),
+        reason: entry.reason().map(String::from),
     });
-    Ok(json!({ "count": active.len(), "suppressions": shown.collect::<Json>() }))
+    Ok(SuppressionList { count: active.len(), suppressions: shown.collect() })
 }
 
-pub(crate) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress) -> Result<Json, Abort> {
+pub(crate) fn suppress(
+    policies: &Policies,
+    tx: &mut MultiTx<'_>,
+    call: Suppress,
+) -> Result<SuppressionReceipt, Abort> {
     let policy = policies.find(&call.policy)?;
     let entity = policy.sources.entities.first().filter(|_| !policy.trigger.is_custom_procedure).ok_or_else(|| {
         Abort::user(format!(
@@ -95,9 +143,9 @@ pub(crate) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
     let (table, now_us) = (policy.sources.system_tables.table_id(TollgateLedgers::ID), tx.now_us());
-    let ended: Json = ledgers::entries(tx.store(), table, ledger, holder, now_us)
+    let ended = ledgers::entries(tx.store(), table, ledger, holder, now_us)
         .filter(|entry| ledgers::is_active(entry, now_us) && !stays_suppressed(entry.rule_name()))
-        .map(|entry| entry.rule_name())
+        .map(|entry| entry.rule_name().map(String::from))
         .collect();
     ledgers::revoke_all(tx, ledger, holder, reason, author)?;
     let named = rules().filter(|rule| call.rules.contains(&rule.name)).map(|rule| Some(rule.name.as_str()));
@@ -114,7 +162,7 @@ pub(crate) fn suppress(policies: &Policies, tx: &mut MultiTx<'_>, call: Suppress
         .write(tx, ledger)?;
     }
     let (at, until) = (iso(now_us), iso(now_us + lasts_us));
-    Ok(json!({ "holder": holder, "rules": call.rules, "at": at, "until": until, "ended": ended }))
+    Ok(SuppressionReceipt { holder: holder.clone(), rules: call.rules, at, until, ended })
 }
 
 /// Returns a predicate that tests whether a rule is demoted, or suppressed for the event's first entity. The

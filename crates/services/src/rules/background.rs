@@ -146,7 +146,7 @@ async fn run_if_due(service: &Arc<RulesService>, policy: PolicyName, period_us: 
     if system::call(&service.router, None, record.clone()).await? {
         let result =
             Job::run_to_completion(service, move |job| job.run_schedule(&policy, period_us, true)).await?;
-        tracing::debug!(%result, "scheduled run completed");
+        tracing::debug!(?result, "scheduled run completed");
         system::call(&service.router, None, ScheduleRecord { is_done: true, ..record }).await?;
     }
     Ok(())

@@ -5,11 +5,11 @@
 
 mod erasure;
 
-pub use erasure::Erasure;
+pub use erasure::{Erasure, ErasureResult};
 
 use super::RulesService;
 use anyhow::{Result, bail, ensure};
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -20,7 +20,12 @@ use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
 use tollgate_rules::{
     PolicyName,
-    analysis::{HistorySnapshot, Period, Progress, backtest::Backtest, report},
+    analysis::{
+        HistorySnapshot, Period, Progress,
+        backtest::Backtest,
+        report,
+        results::{BacktestResult, PackReport},
+    },
     runtime::schedules::{self, ScheduleStep},
 };
 use tollgate_schema::catalog::PackDef;
@@ -31,6 +36,7 @@ use tollgate_sys::{
     throttle::Throttle,
     usage,
 };
+use utoipa::ToSchema;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -38,9 +44,30 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 const BATCH_SIZE: usize = 128;
 
 /// A progress update or the final result of a job.
-pub enum JobEvent {
-    Progress { phase: &'static str, done: u64, total: Option<u64> },
-    End(Result<Json>),
+pub enum JobEvent<T> {
+    Progress(JobProgress),
+    End(Result<T>),
+}
+
+/// A progress update of a job.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct JobProgress {
+    /// The current phase.
+    pub progress: &'static str,
+    /// The number of completed steps in this phase.
+    pub done: u64,
+    /// The total number of steps in this phase, if known.
+    pub of: Option<u64>,
+}
+
+/// The result of running a scheduled policy.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ScheduledRunResult {
+    pub policy: String,
+    /// The number of entities evaluated.
+    pub entities: usize,
+    /// The number of entities for which the run changed something.
+    pub changed: u64,
 }
 
 /// The context of a running job, owned by its thread.
@@ -49,7 +76,8 @@ pub struct Job {
     /// The user who started the job. Revoking their permissions stops it.
     caller: Option<Caller>,
     runtime: tokio::runtime::Handle,
-    events: mpsc::Sender<JobEvent>,
+    /// Sends a progress update, and returns whether anyone still waits for the job.
+    send_progress: Box<dyn Fn(JobProgress) -> bool>,
     throttle: Throttle,
     phase: &'static str,
     done: u64,
@@ -85,22 +113,27 @@ impl Progress for Job {
 
 impl Job {
     /// Runs `work` on a new thread and returns its events. Dropping the receiver cancels the job.
-    pub fn start(
+    pub fn start<T: Send + 'static>(
         service: &Arc<RulesService>,
         caller: Option<Caller>,
-        work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
-    ) -> std::io::Result<mpsc::Receiver<JobEvent>> {
+        work: impl FnOnce(&mut Job) -> Result<T> + Send + 'static,
+    ) -> std::io::Result<mpsc::Receiver<JobEvent<T>>> {
         let (service, runtime, (events, receiver)) =
             (service.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
             leave_inherited_cpu();
             lower_priority();
             let throttle = service.board.throttle();
+            let updates = events.clone();
+            // A slow client may safely miss progress events.
+            let send_progress = Box::new(move |progress| {
+                updates.try_send(JobEvent::Progress(progress)).is_ok() || !updates.is_closed()
+            });
             let mut job = Job {
                 service,
                 caller,
                 runtime,
-                events,
+                send_progress,
                 throttle,
                 phase: "",
                 done: 0,
@@ -110,20 +143,20 @@ impl Job {
             };
             let result = work(&mut job);
             // The client may have disconnected.
-            let _ = job.events.blocking_send(JobEvent::End(result));
+            let _ = events.blocking_send(JobEvent::End(result));
         })?;
         Ok(receiver)
     }
 
     /// Starts a job and waits for its result.
-    pub(super) async fn run_to_completion(
+    pub(super) async fn run_to_completion<T: Send + 'static>(
         service: &Arc<RulesService>,
-        work: impl FnOnce(&mut Job) -> Result<Json> + Send + 'static,
-    ) -> Result<Json> {
+        work: impl FnOnce(&mut Job) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let mut events = Job::start(service, None, work)?;
         loop {
             match events.recv().await {
-                Some(JobEvent::Progress { .. }) => {}
+                Some(JobEvent::Progress(_)) => {}
                 Some(JobEvent::End(result)) => return result,
                 None => bail!("the job failed; see the server log"),
             }
@@ -141,15 +174,9 @@ impl Job {
     fn report_progress(&mut self) -> Result<(), Abort> {
         self.last_report = clock::now();
         self.check_revoked()?;
-        if self.events.is_closed() {
+        if !(self.send_progress)(JobProgress { progress: self.phase, done: self.done, of: self.total }) {
             return Err(Abort::user("job canceled because the client disconnected"));
         }
-        // A slow client may safely miss progress events.
-        let _ = self.events.try_send(JobEvent::Progress {
-            phase: self.phase,
-            done: self.done,
-            total: self.total,
-        });
         Ok(())
     }
 
@@ -181,7 +208,12 @@ impl Job {
 
     /// Backtests `candidate` over `period`. If it has no files, each event is evaluated with the rules that
     /// were active at the time.
-    pub fn backtest(&mut self, candidate: &PackDef, reinstates: bool, period: Period) -> Result<Json> {
+    pub fn backtest(
+        &mut self,
+        candidate: &PackDef,
+        reinstates: bool,
+        period: Period,
+    ) -> Result<BacktestResult> {
         let (views, registry) = self.snapshot()?;
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
@@ -192,14 +224,19 @@ impl Job {
     }
 
     /// Builds the report of a pack's decisions during `period`.
-    pub fn report(&mut self, pack: &str, period: &Period) -> Result<Json> {
+    pub fn report(&mut self, pack: &str, period: &Period) -> Result<PackReport> {
         let (views, registry) = self.snapshot()?;
         Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, self)?)
     }
 
     /// Evaluates a scheduled policy for all of its entities. `is_due` is `true` for an automatic run and
     /// `false` for a manual one.
-    pub fn run_schedule(&mut self, name: &PolicyName, period_us: i64, is_due: bool) -> Result<Json> {
+    pub fn run_schedule(
+        &mut self,
+        name: &PolicyName,
+        period_us: i64,
+        is_due: bool,
+    ) -> Result<ScheduledRunResult> {
         let (views, registry) = self.snapshot()?;
         let policy = registry.policies().find(name)?;
         let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
@@ -211,6 +248,6 @@ impl Job {
             changed += self.call(ScheduleStep { policy: name.clone(), period_us, keys, is_due })?;
             (0..count).try_for_each(|_| self.step())?;
         }
-        Ok(json!({ "policy": name.policy, "entities": entities, "changed": changed }))
+        Ok(ScheduledRunResult { policy: name.policy.clone(), entities, changed })
     }
 }

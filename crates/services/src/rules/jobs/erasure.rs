@@ -4,8 +4,7 @@
 use super::{BATCH_SIZE, Job, PROGRESS_INTERVAL};
 use crate::rules::deployment::active_pack;
 use anyhow::{Result, bail, ensure};
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_cluster::consensus::Consensus;
 use tollgate_node::peers::cluster::Cluster;
@@ -13,15 +12,19 @@ use tollgate_rules::analysis::{
     HistorySnapshot, Progress,
     erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
 };
+use utoipa::ToSchema;
 
 /// Maximum number of search passes. An entity that remains active creates new rows between passes.
 const SEARCHES_MAX: usize = 5;
 
 /// The entity to erase and the scope of the erasure.
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
+#[schema(as = ErasureRequest)]
 #[serde(deny_unknown_fields)]
 pub struct Erasure {
+    /// The entity name, such as `user`.
     entity: String,
+    /// The entity key.
     key: String,
     /// Whether to trim streams up to the entity's last row. This also removes other entities' earlier rows.
     #[serde(default)]
@@ -32,13 +35,30 @@ pub struct Erasure {
     keep_files: bool,
 }
 
+/// The data that an erasure deleted, and the data that remains.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ErasureResult {
+    /// The number of deleted rows per table.
+    pub deleted: BTreeMap<String, u64>,
+    /// The number of rows trimmed from streams, including those of other entities.
+    pub trimmed_from_streams: u64,
+    /// The number of the entity's rows that remain, per stream or view.
+    pub left_in_streams: BTreeMap<String, u64>,
+    /// The number of audit events that may mention the entity.
+    pub left_in_audit_trail: u64,
+    /// Whether the log and snapshots were replaced.
+    pub are_files_replaced: bool,
+    /// The nodes that are down, which replace their files when they rejoin.
+    pub left_on_nodes: Vec<String>,
+}
+
 impl Job {
     /// Deletes the entity's data until a search finds no more, and returns a summary.
     ///
     /// # Errors
     ///
     /// Fails if new events keep arriving for the entity or the files cannot be replaced.
-    pub fn erase(&mut self, pack: &str, request: &Erasure) -> Result<Json> {
+    pub fn erase(&mut self, pack: &str, request: &Erasure) -> Result<ErasureResult> {
         self.frees_space = true;
         let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
         for _ in 0..SEARCHES_MAX {
@@ -57,14 +77,14 @@ impl Job {
                     Some(self.call(EraseFromStreams { fingerprint, matches: stream_ends, exporters })?);
             } else {
                 let left_on_nodes = (!request.keep_files).then(|| self.scrub()).transpose()?;
-                return Ok(json!({
-                    "deleted": deleted,
-                    "trimmed_from_streams": trimmed.unwrap_or(0),
-                    "left_in_streams": in_streams,
-                    "left_in_audit_trail": in_audit_log,
-                    "are_files_replaced": left_on_nodes.is_some(),
-                    "left_on_nodes": left_on_nodes.unwrap_or_default(),
-                }));
+                return Ok(ErasureResult {
+                    deleted,
+                    trimmed_from_streams: trimmed.unwrap_or(0),
+                    left_in_streams: in_streams,
+                    left_in_audit_trail: in_audit_log,
+                    are_files_replaced: left_on_nodes.is_some(),
+                    left_on_nodes: left_on_nodes.unwrap_or_default(),
+                });
             }
         }
         bail!("new events keep arriving for this {}; stop them and run the erasure again", request.entity)

@@ -1,0 +1,196 @@
+//! The results of backtests and reports, as the HTTP API returns them.
+
+use crate::{casework::responses::Numeric, runtime::guards::ByRule};
+use serde::Serialize;
+use utoipa::ToSchema;
+
+/// The result of a backtest.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct BacktestResult {
+    pub pack: String,
+    pub policies: Vec<PolicyBacktest>,
+    /// The expected declines per million decisions, by policy and rule. Pass this as `guard.rules` when you
+    /// deploy the pack.
+    #[schema(value_type = BTreeMap<String, BTreeMap<String, u64>>)]
+    pub guards: ByRule<u64>,
+}
+
+/// The backtest result of one policy.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PolicyBacktest {
+    #[serde(flatten)]
+    pub comparison: RulesetComparison,
+    pub policy: String,
+    /// The number of decisions with any difference, such as in the score, reasons or matched rules.
+    pub differing: u64,
+    /// The review capacity per day, if the policy has a review queue.
+    pub review_capacity: Option<u32>,
+}
+
+/// The performance report of a pack.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PackReport {
+    pub pack: String,
+    pub policies: Vec<PolicyReport>,
+}
+
+/// The performance report of one policy.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PolicyReport {
+    pub policy: String,
+    /// The performance across all versions.
+    pub all: PolicyPerformance,
+    /// The performance of each version, oldest first.
+    pub versions: Vec<VersionPerformance>,
+    /// The results of each shadow version, oldest first.
+    pub shadows: Vec<ShadowComparison>,
+    /// The rules that caught no fraud in the 90 days before the last event.
+    pub idle_rules: Vec<String>,
+    /// The rules that run after the decision, which are not measured.
+    pub later_rules: Vec<String>,
+    /// The review capacity per day, if the policy has a review queue.
+    pub review_capacity: Option<u32>,
+    pub reviews: Option<ReviewQueueStats>,
+}
+
+/// The performance of one version of a policy.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct VersionPerformance {
+    #[serde(flatten)]
+    pub performance: PolicyPerformance,
+    /// The pack version.
+    pub ruleset: String,
+}
+
+/// A comparison of the actual decisions with those of a shadow version.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ShadowComparison {
+    #[serde(flatten)]
+    pub comparison: RulesetComparison,
+    /// The pack version that ran in shadow mode.
+    pub ruleset: String,
+}
+
+/// A comparison of the actual decisions with the results of other rules on the same events.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RulesetComparison {
+    /// The performance of the actual decisions.
+    pub before: PolicyPerformance,
+    /// The performance of the other rules.
+    pub after: PolicyPerformance,
+    pub changes: Vec<ActionChange>,
+}
+
+/// The performance of a policy on a set of events.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct PolicyPerformance {
+    /// The time of the first event.
+    pub from: Option<String>,
+    /// The time of the last event.
+    pub to: Option<String>,
+    pub decisions: u64,
+    /// The number of events labeled as fraud.
+    pub frauds: u64,
+    /// The total amount of those events, or null on overflow.
+    pub fraud_money: Option<Numeric>,
+    /// The metrics of all events that were not accepted.
+    pub declined: DetectionMetrics,
+    /// The average number of reviews per day.
+    pub reviews_a_day: f64,
+    pub rules: Vec<RulePerformance>,
+    /// The earliest fraudulent events that were accepted.
+    pub missed: Vec<ExampleEvent>,
+}
+
+/// The fraud detection metrics of a set of matched events.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DetectionMetrics {
+    /// The number of matched events.
+    pub hits: u64,
+    /// Their total amount, or null on overflow.
+    pub money: Option<Numeric>,
+    /// The number of matched events labeled as fraud.
+    pub frauds: u64,
+    /// Their total amount, or null on overflow.
+    pub fraud_money: Option<Numeric>,
+    /// The number of fraudulent events that did not match.
+    pub frauds_missed: u64,
+    /// The fraction of matched events that are fraud, or null if none matched.
+    pub precision: Option<f64>,
+    /// The fraction of fraudulent events that matched, or null if there are none.
+    pub recall: Option<f64>,
+}
+
+/// The performance of one rule.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct RulePerformance {
+    #[serde(flatten)]
+    pub metrics: DetectionMetrics,
+    pub rule: String,
+    /// The number of fraudulent events that no other rule caught.
+    pub frauds_alone: u64,
+}
+
+/// The events whose action would change from one value to another.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ActionChange {
+    /// The actual action.
+    pub from: String,
+    /// The action under the other rules.
+    pub to: String,
+    pub decisions: u64,
+    /// The total amount, or null on overflow.
+    pub money: Option<Numeric>,
+    /// The number of distinct entities affected.
+    pub entities: usize,
+    pub labels: Vec<LabelTotal>,
+    /// The earliest of these events.
+    pub examples: Vec<ExampleEvent>,
+}
+
+/// The totals of the events with one label.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct LabelTotal {
+    /// The label, or null for unlabeled events.
+    pub label: Option<String>,
+    pub decisions: u64,
+    /// The total amount, or null on overflow.
+    pub money: Option<Numeric>,
+}
+
+/// A reference to an event.
+#[derive(Clone, Debug, Serialize, ToSchema)]
+pub struct ExampleEvent {
+    /// The event ID, or the decision ID if the event has none.
+    pub id: String,
+    /// The entity key.
+    pub about: String,
+    /// The event time.
+    pub at: String,
+    pub label: Option<String>,
+}
+
+/// The number of reviews in each state, and the performance of each reviewer.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ReviewQueueStats {
+    pub open: u64,
+    pub claimed: u64,
+    pub closed: u64,
+    /// The time of the oldest review that is not closed.
+    pub waiting_since: Option<String>,
+    pub reviewers: Vec<ReviewerStats>,
+}
+
+/// The performance of one reviewer.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ReviewerStats {
+    pub reviewer: String,
+    /// The number of closed reviews.
+    pub closed: u64,
+    /// The number of fraud verdicts.
+    pub frauds: u64,
+    /// The number of verdicts that a later label contradicted.
+    pub overturned: u64,
+    /// The median time from claim to verdict.
+    pub median_seconds: Option<i64>,
+}
