@@ -18,6 +18,7 @@ mod compat {
     mod kafka_clients;
     mod lake;
     mod oidc;
+    mod openapi;
     mod packages;
     mod postgres;
     mod python_client;

@@ -35,6 +35,9 @@ fn follower_serves_reads_within_max_age() {
     assert_eq!(sum(node, "0")["age_ms"], 0, "only the leader can serve a read with age 0");
     for node in &cluster.nodes {
         assert_eq!(query(node, HOUR, "DELETE FROM t").status, 422);
+        let delete = r#"{"sql": "DELETE FROM t"}"#;
+        let rejected = http::post(node.http, "/api/v1/sql?dry_run=true", "application/json", delete).unwrap();
+        assert_eq!(rejected.json()["error"]["parameter"], "dry_run");
         assert_eq!(query(node, "soon", "SELECT 1").json()["error"]["parameter"], "Max-Age-Ms");
     }
 

@@ -90,7 +90,7 @@ pub struct Pause {
 }
 
 /// The reason a member should not be the leader.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Ineligibility {
     /// Its log has been unresponsive for an election timeout.

@@ -21,7 +21,7 @@ const HANDOVER_INTERVAL_TIMEOUTS: u64 = 6;
 const LEADER_CHANGES_MAX: usize = 20;
 
 /// The cause and phase durations of a leader change that made this node the leader.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LeaderChange {
     /// The Raft term in which this node was elected.
     pub term: u64,

@@ -63,7 +63,8 @@ impl Component {
 }
 
 /// The reason why no decisions are being made.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error, Serialize, Deserialize, utoipa::ToSchema)]
+#[schema(as = ClusterOutage)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
     /// This node is not in contact with a leader.

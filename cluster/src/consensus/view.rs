@@ -18,7 +18,7 @@ pub struct ClusterView {
 }
 
 /// The status of one node.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct MemberView {
     /// The member ID.
     pub member: u64,
@@ -43,7 +43,8 @@ pub struct MemberView {
 }
 
 /// A node's role in the cluster.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
+#[schema(as = ClusterRole)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// The voter that executes all calls.

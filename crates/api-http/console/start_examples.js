@@ -82,12 +82,11 @@ function sample(name, type) {
   return /amount|cents/.test(name) ? "25" : "1";
 }
 
-function policyExample({ policy, procedure, entities }, schema) {
-  const { properties, required } = schema.properties.parameters.oneOf[1];
-  const all = Object.entries(properties).map(([name, { title }]) => [
+function policyExample({ policy, procedure, entities }, { properties, required }) {
+  const all = Object.entries(properties).map(([name, { "x-sql-type": type }]) => [
     name,
-    title,
-    required.includes(name) ? sample(name, title) : "",
+    type,
+    required.includes(name) ? sample(name, type) : "",
   ]);
   const typed = (values) =>
     all.map(([name, type, first]) => {
@@ -119,12 +118,15 @@ function policyExample({ policy, procedure, entities }, schema) {
 
 /** Returns the available examples, with the node's own policies before the metro example. */
 export async function examples() {
-  const [{ paths }, totals] = await Promise.all([
+  const [{ paths, components }, totals] = await Promise.all([
     get("/openapi.json"),
     hasPermission("DECISIONS") ? summary() : null,
   ]);
-  const schemaOf = (procedure) =>
-    paths[`/api/v1/procedures/${procedure}`]?.post.requestBody.content["application/json"].schema;
+  const resolve = ({ $ref }) => components.schemas[$ref.split("/").pop()];
+  const schemaOf = (procedure) => {
+    const body = paths[`/api/v1/procedures/${procedure}`]?.post.requestBody.content["application/json"];
+    return body && resolve(resolve(body.schema).properties.parameters.oneOf[0]);
+  };
   const policies = (totals?.policies ?? []).filter(
     (policy) => !policy.compiled && schemaOf(policy.procedure),
   );

@@ -5,9 +5,11 @@
 
 use crate::{AdminContext, error::ApiError};
 use axum::{Json, extract::State};
+use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tollgate_node::{calls::router::AdmissionError, runtime::snapshot_thread::SnapshotReport};
+use utoipa::ToSchema;
 
 /// A lock that limits a long-running operation to one request at a time.
 #[derive(Clone)]
@@ -26,6 +28,11 @@ impl OperationLock {
     }
 }
 
+/// Take a snapshot of every partition
+#[utoipa::path(
+    post, path = "/api/v1/admin/snapshot", operation_id = "take_snapshot", tag = "admin",
+    responses((status = 200, description = "The size and duration of the snapshot", body = SnapshotReport))
+)]
 pub(crate) async fn snapshot(
     State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<SnapshotReport>, ApiError> {
@@ -42,11 +49,22 @@ pub(crate) async fn snapshot(
     }
 }
 
+#[derive(Serialize, ToSchema)]
+pub(crate) struct AcceptedClock {
+    /// The size of the accepted jump.
+    step_seconds: i64,
+}
+
+/// Accept a jump of this node's system clock
+#[utoipa::path(
+    post, path = "/api/v1/admin/accept-clock", operation_id = "accept_clock", tag = "admin",
+    responses((status = 200, description = "The accepted jump", body = AcceptedClock))
+)]
 pub(crate) async fn accept_clock(
-    State((context, _)): State<(Arc<AdminContext>, OperationLock)>,
-) -> Result<Json<serde_json::Value>, ApiError> {
+    State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
+) -> Result<Json<AcceptedClock>, ApiError> {
     let accepted =
         tokio::task::spawn_blocking(move || context.clock.accept(context.board.last_timestamp_us()));
     let step_seconds = accepted.await.map_err(|_| AdmissionError::Stopping)?;
-    Ok(Json(serde_json::json!({ "step_seconds": step_seconds })))
+    Ok(Json(AcceptedClock { step_seconds }))
 }

@@ -4,9 +4,9 @@ use crate::{body, call::to_json, error::ApiError, procedures::json_response};
 use axum::{
     extract::{FromRequest, FromRequestParts, Query, Request},
     http::{StatusCode, request::Parts},
-    response::Response,
+    response::{IntoResponse, Response},
 };
-use serde::{Deserialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tollgate_node::security::Caller;
 use tollgate_rules::parse_duration_us;
 use tollgate_schema::value::timestamp::parse_iso8601;
@@ -57,10 +57,19 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for QueryParams<T> {
     }
 }
 
-/// Returns a 200 response with a JSON body.
-pub(crate) fn ok(value: &serde_json::Value) -> Result<Response, ApiError> {
-    json_response(StatusCode::OK, to_json(value)?)
+/// A 200 response with a JSON body, which is encoded within the request's memory budget.
+pub(crate) struct Json<T>(pub(crate) T);
+
+impl<T: Serialize> IntoResponse for Json<T> {
+    fn into_response(self) -> Response {
+        to_json(&self.0).and_then(|json| json_response(StatusCode::OK, json)).into_response()
+    }
 }
+
+/// The schema of a binary body.
+#[derive(utoipa::ToSchema)]
+#[schema(value_type = String, format = Binary)]
+pub(crate) struct Binary(());
 
 /// The self-declared author of an action. It is used only if authentication is disabled.
 #[derive(Deserialize)]

@@ -4,7 +4,12 @@
 //! A dedicated thread reads the files into a bounded channel, so only a few chunks are in memory even if the
 //! client is slow.
 
-use crate::{AdminContext, admin::OperationLock, body, error::ApiError};
+use crate::{
+    AdminContext,
+    admin::OperationLock,
+    arguments::{Binary, JsonBody, QueryParams},
+    error::ApiError,
+};
 use axum::{
     Json,
     body::{Body, HttpBody},
@@ -14,6 +19,7 @@ use axum::{
 };
 use bytes::Bytes;
 use hyper::body::Frame;
+use serde::{Deserialize, Serialize};
 use std::{
     convert::Infallible,
     pin::Pin,
@@ -26,26 +32,61 @@ use tollgate_config::limits;
 use tollgate_node::calls::router::AdmissionError;
 use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
 use tollgate_sys::threads::lower_priority;
+use utoipa::{IntoParams, ToSchema};
 
-/// Returns the continuous backup status, which is null on followers and if no destination is configured.
-pub(crate) async fn show(
-    State((context, _)): State<(Arc<AdminContext>, OperationLock)>,
-) -> Json<serde_json::Value> {
-    let to = context.config.backup.to.as_ref().map(ToString::to_string);
-    Json(serde_json::json!({ "to": to, "status": BackupStatus::gather(&context.status) }))
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ContinuousBackup {
+    /// The destination, if one is configured.
+    to: Option<String>,
+    /// Null on followers and if no destination is configured.
+    status: Option<BackupStatus>,
 }
 
+/// Get the status of the continuous backup
+#[utoipa::path(
+    get, path = "/api/v1/admin/backup", operation_id = "get_backup_status", tag = "admin",
+    responses((status = 200, description = "The destination and status", body = ContinuousBackup))
+)]
+pub(crate) async fn show(
+    State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
+) -> Json<ContinuousBackup> {
+    let to = context.config.backup.to.as_ref().map(ToString::to_string);
+    Json(ContinuousBackup { to, status: BackupStatus::gather(&context.status) })
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct BackupOptions {
+    /// Whether to back up even if the cluster has no leader. Acknowledged transactions may be missing.
+    #[serde(rename = "without-leader")]
+    #[param(value_type = Option<bool>)]
+    without_leader: Option<Flag>,
+}
+
+/// A boolean query parameter, which is true if it has no value.
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Flag {
+    #[serde(alias = "")]
+    True,
+    False,
+}
+
+/// Stream backup files to `tollgate backup`
+#[utoipa::path(
+    post, path = "/api/v1/admin/backup", operation_id = "stream_backup", tag = "admin",
+    params(BackupOptions),
+    request_body = Request,
+    responses((status = 200, description = "The files", content((inline(Binary) = "application/octet-stream"))))
+)]
 pub(crate) async fn send(
     State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
-    uri: axum::http::Uri,
-    body: Body,
+    QueryParams(options): QueryParams<BackupOptions>,
+    JsonBody(request): JsonBody<Request>,
 ) -> Result<Response, ApiError> {
-    let request = body::read(body).await?;
-    let request: Request =
-        serde_json::from_slice(&request).map_err(|error| ApiError::malformed(error.to_string()))?;
     let permit = lock.begin("another backup is in progress")?;
     if let Some(cluster) = &context.cluster
-        && !cluster.wait_until_caught_up(uri.query() != Some("without-leader")).await
+        && !cluster.wait_until_caught_up(options.without_leader != Some(Flag::True)).await
     {
         return Err(ApiError::unavailable(
             "behind",

@@ -2,20 +2,16 @@
 
 use crate::{
     HttpContext,
-    arguments::{Author, DurationArg, JsonBody, QueryParams, TimestampArg, author_of, ok},
-    decisions::masked_for,
+    arguments::{Author, DurationArg, Json, JsonBody, QueryParams, TimestampArg, author_of},
+    decisions::{masked_entries, masked_for},
     error::ApiError,
     procedures,
 };
 use axum::{
-    Router,
     extract::{Extension, Path, State},
     http::HeaderMap,
-    response::Response,
-    routing::{get, post},
 };
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_procedures::system_call::SystemCall;
@@ -23,17 +19,24 @@ use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy, PolicyName,
     casework::{
-        links::LinksFind,
+        links::{EntityLinks, LinksFind},
         masking,
-        reviews::{self, ReviewWork, ReviewsList},
+        overview::CaseworkOverview,
+        responses::ReviewPage,
+        reviews::{ReviewWork, ReviewsList},
     },
     model::ReviewState,
     runtime::{
         labels::{AMBIGUOUS, EventLabel, Label},
-        ledgers::{EntryState, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement},
-        suppression::{Suppress, SuppressionsList},
+        ledgers::{
+            EntryState, HolderStatement, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement,
+            PendingAppeals,
+        },
+        suppression::{Suppress, SuppressionList, SuppressionReceipt, SuppressionsList},
     },
 };
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// Maximum number of labels per transaction. The transaction blocks all partitions, so it must be short.
 const LABEL_BATCH_SIZE: usize = 200;
@@ -41,65 +44,65 @@ const LABEL_BATCH_SIZE: usize = 200;
 type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
-pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    let dispute_route =
-        |state| post(move |node, caller, holding, body| dispute(node, caller, holding, body, state));
-    Router::new()
-        .route("/api/v1/casework", get(overview))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}", get(appeals))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}", get(statement))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give", post(add_entry))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal", dispute_route(EntryState::Appealed))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold", dispute_route(EntryState::Upheld))
-        .route("/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke", dispute_route(EntryState::Revoked))
-        .route("/api/v1/packs/{pack}/policies/{policy}/suppress", post(suppress))
-        .route("/api/v1/packs/{pack}/policies/{policy}/suppressions", get(suppressions))
-        .route("/api/v1/packs/{pack}/policies/{policy}/labels", post(label))
-        .route("/api/v1/packs/{pack}/policies/{policy}/reviews", get(reviews).post(review))
-        .route("/api/v1/packs/{pack}/policies/{policy}/links", get(links))
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(overview))
+        .routes(routes!(appeals))
+        .routes(routes!(statement))
+        .routes(routes!(add_entry))
+        .routes(routes!(appeal))
+        .routes(routes!(uphold))
+        .routes(routes!(revoke))
+        .routes(routes!(suppress))
+        .routes(routes!(suppressions))
+        .routes(routes!(label))
+        .routes(routes!(reviews))
+        .routes(routes!(review))
+        .routes(routes!(links))
 }
 
-async fn overview(State(context): AppState) -> Result<Response, ApiError> {
-    let casework = reviews::casework_summary(context.router.registry().policies());
-    ok(&casework)
+/// Get the review queues, ledgers and lists that packs declare
+#[utoipa::path(
+    get,
+    path = "/api/v1/casework",
+    operation_id = "get_casework_overview",
+    tag = "casework",
+    responses((status = 200, description = "The declarations.", body = CaseworkOverview)),
+)]
+async fn overview(State(context): AppState) -> Result<Json<CaseworkOverview>, ApiError> {
+    Ok(Json(CaseworkOverview::of(context.router.registry().policies())))
 }
 
-async fn run_call(
-    State(context): AppState,
-    call: impl SystemCall<Answer = Json>,
-) -> Result<Response, ApiError> {
-    ok(&system::call(&context.router, None, call).await?)
+async fn run_call<C: SystemCall>(State(context): AppState, call: C) -> Result<Json<C::Answer>, ApiError> {
+    Ok(Json(system::call(&context.router, None, call).await?))
 }
 
 async fn run_review_call(
     State(context): AppState,
     caller: &Caller,
-    call: impl SystemCall<Answer = Json>,
-) -> Result<Response, ApiError> {
+    call: impl SystemCall<Answer = ReviewPage>,
+) -> Result<Json<ReviewPage>, ApiError> {
     let reviews = system::call(&context.router, None, call).await?;
-    ok(&masked_for(&context, &context.router.registry(), caller, reviews, "reviews").await?)
+    masked_for(&context, &context.router.registry(), caller, reviews, "reviews").await.map(Json)
 }
 
-async fn run_ledger_call(
+async fn run_ledger_call<T: Serialize + DeserializeOwned>(
     State(context): AppState,
     caller: &Caller,
     pack: &str,
-    call: impl SystemCall<Answer = Json>,
-) -> Result<Response, ApiError> {
+    call: impl SystemCall<Answer = T>,
+) -> Result<Json<T>, ApiError> {
     let entries = system::call(&context.router, None, call).await?;
     let writes = |policy: &Policy| policy.id.pack.eq_ignore_ascii_case(pack);
-    let mask = |response: &mut Json| {
-        masking::mask_entries(context.router.registry().mask_context(), writes, response)
-    };
-    ok(&caller.mask_response(mask, entries, "ledger entry reasons"))
+    masked_entries(&context, caller, writes, entries, "ledger entry reasons").map(Json)
 }
 
-async fn run_holding_call<C: SystemCall<Answer = Json>>(
+async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     node: AppState,
     caller: &Caller,
     holding: Holding,
     call: impl FnOnce(Holding) -> C,
-) -> Result<Response, ApiError> {
+) -> Result<Json<HolderStatement>, ApiError> {
     let (pack, ledger) = (holding.pack.clone(), &holding.ledger);
     if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
         require_personal(caller, "look up", &format!("a holder of {pack}.{ledger}"))?;
@@ -126,39 +129,80 @@ fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> 
     Ok(())
 }
 
+/// List pending appeals
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}",
+    operation_id = "list_appeals",
+    tag = "casework",
+    params(
+        ("pack" = String, Path, description = "The pack name."),
+        ("ledger" = String, Path, description = "The name of the penalty, reward or tag."),
+    ),
+    responses((status = 200, description = "The appealed entries.", body = PendingAppeals)),
+)]
 async fn appeals(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path((pack, ledger)): Path<(String, String)>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<PendingAppeals>, ApiError> {
     authorize_key_listing(&node, &caller, &pack)?;
     run_ledger_call(node, &caller, &pack, LedgerAppeals { pack: pack.clone(), ledger }).await
 }
 
+/// Get a balance and its ledger entries
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}",
+    operation_id = "get_ledger_statement",
+    tag = "casework",
+    params(Holding),
+    responses((status = 200, description = "The statement.", body = HolderStatement)),
+)]
 async fn statement(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(holding): Path<Holding>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<HolderStatement>, ApiError> {
     run_holding_call(node, &caller, holding, |holding| LedgerStatement { holding }).await
 }
 
-#[derive(Deserialize)]
+/// A manual ledger entry.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Entry {
+struct NewLedgerEntry {
+    /// The points to add. The default is 1.
+    #[schema(value_type = Option<u32>, minimum = 1)]
     points: Option<NonZeroU32>,
+    /// The entry's lifetime, such as `7d`. The default is the ledger's.
+    #[schema(value_type = Option<String>)]
     lasts: Option<DurationArg>,
     reason: Option<String>,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
 }
 
+/// Add points or a tag
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/give",
+    operation_id = "add_ledger_entry",
+    tag = "casework",
+    params(
+        Holding,
+        ("Idempotency-Key" = Option<String>, Header, nullable = false, description = "Makes retries safe."),
+    ),
+    request_body = NewLedgerEntry,
+    responses((status = 200, description = "The updated statement.", body = HolderStatement)),
+)]
 async fn add_entry(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(holding): Path<Holding>,
     headers: HeaderMap,
-    JsonBody(entry): JsonBody<Entry>,
-) -> Result<Response, ApiError> {
+    JsonBody(entry): JsonBody<NewLedgerEntry>,
+) -> Result<Json<HolderStatement>, ApiError> {
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
     let (points, duration_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
     let (reason, author) = (entry.reason, author_of(&caller, entry.author));
@@ -167,60 +211,150 @@ async fn add_entry(
     run_holding_call(node, &caller, holding, call).await
 }
 
-#[derive(Deserialize)]
+/// The ledger entries to appeal, uphold or revoke.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Dispute {
+struct LedgerDisputeRequest {
+    /// The entry ID. The default is all active or appealed entries.
     entry: Option<String>,
     reason: Option<String>,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
+}
+
+/// Appeal ledger entries
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/appeal",
+    operation_id = "appeal_ledger_entries",
+    tag = "casework",
+    params(Holding),
+    request_body = LedgerDisputeRequest,
+    responses((status = 200, description = "The updated statement.", body = HolderStatement)),
+)]
+async fn appeal(
+    node: AppState,
+    caller: CurrentCaller,
+    holding: Path<Holding>,
+    body: JsonBody<LedgerDisputeRequest>,
+) -> Result<Json<HolderStatement>, ApiError> {
+    dispute(node, caller, holding, body, EntryState::Appealed).await
+}
+
+/// Reject an appeal
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/uphold",
+    operation_id = "uphold_ledger_entries",
+    tag = "casework",
+    params(Holding),
+    request_body = LedgerDisputeRequest,
+    responses((status = 200, description = "The updated statement.", body = HolderStatement)),
+)]
+async fn uphold(
+    node: AppState,
+    caller: CurrentCaller,
+    holding: Path<Holding>,
+    body: JsonBody<LedgerDisputeRequest>,
+) -> Result<Json<HolderStatement>, ApiError> {
+    dispute(node, caller, holding, body, EntryState::Upheld).await
+}
+
+/// Revoke ledger entries
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/ledgers/{ledger}/{holder}/revoke",
+    operation_id = "revoke_ledger_entries",
+    tag = "casework",
+    params(Holding),
+    request_body = LedgerDisputeRequest,
+    responses((status = 200, description = "The updated statement.", body = HolderStatement)),
+)]
+async fn revoke(
+    node: AppState,
+    caller: CurrentCaller,
+    holding: Path<Holding>,
+    body: JsonBody<LedgerDisputeRequest>,
+) -> Result<Json<HolderStatement>, ApiError> {
+    dispute(node, caller, holding, body, EntryState::Revoked).await
 }
 
 async fn dispute(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(holding): Path<Holding>,
-    JsonBody(dispute): JsonBody<Dispute>,
+    JsonBody(dispute): JsonBody<LedgerDisputeRequest>,
     state: EntryState,
-) -> Result<Response, ApiError> {
-    let Dispute { entry, reason, author } = dispute;
+) -> Result<Json<HolderStatement>, ApiError> {
+    let LedgerDisputeRequest { entry, reason, author } = dispute;
     let call = |holding| LedgerDispute { holding, entry, state, reason, author: author_of(&caller, author) };
     run_holding_call(node, &caller, holding, call).await
 }
 
-#[derive(Deserialize)]
+/// The suppressions that replace a holder's current ones.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Suppression {
+struct SuppressionRequest {
+    /// The key of the policy's first entity.
     holder: String,
+    /// The rules to suppress. The default is all suppressible rules.
     #[serde(default)]
     rules: Vec<String>,
+    /// The duration, such as `1h`. Use `0s` to end the holder's suppressions.
+    #[schema(value_type = String)]
     lasts: DurationArg,
     reason: Option<String>,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
 }
 
-#[derive(Deserialize)]
+/// The suppressions to return.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct HolderFilter {
+    /// The entity key to filter by.
     holder: Option<String>,
 }
 
+/// List rule suppressions
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/policies/{policy}/suppressions",
+    operation_id = "list_suppressions",
+    tag = "casework",
+    params(PolicyName, HolderFilter),
+    responses((status = 200, description = "The active suppressions.", body = SuppressionList)),
+)]
 async fn suppressions(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(HolderFilter { holder }): QueryParams<HolderFilter>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<SuppressionList>, ApiError> {
     authorize_key_listing(&node, &caller, &policy.pack)?;
     run_call(node, SuppressionsList { policy, holder }).await
 }
 
+/// Suppress rules for a customer
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/policies/{policy}/suppress",
+    operation_id = "suppress_rules",
+    tag = "casework",
+    params(PolicyName),
+    request_body = SuppressionRequest,
+    responses((status = 200, description = "The new suppressions.", body = SuppressionReceipt)),
+)]
 async fn suppress(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
-    JsonBody(request): JsonBody<Suppression>,
-) -> Result<Response, ApiError> {
-    let Suppression { holder, mut rules, lasts: DurationArg(duration_us), reason, author } = request;
+    JsonBody(request): JsonBody<SuppressionRequest>,
+) -> Result<Json<SuppressionReceipt>, ApiError> {
+    let SuppressionRequest { holder, mut rules, lasts: DurationArg(duration_us), reason, author } = request;
     let registry = node.router.registry();
     if let Ok(deployed) = registry.policies().find(&policy)
         && deployed
@@ -240,20 +374,46 @@ async fn suppress(
     .await
 }
 
-#[derive(Deserialize)]
+/// The actual outcomes of past events.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Labels {
+struct LabelRequest {
+    /// The column to set. The default is the policy's label column.
     column: Option<String>,
-    /// Pairs of event ID and label.
+    /// Pairs of event ID and label. A null label removes the current one.
+    #[schema(value_type = Vec<Vec<Option<String>>>)]
     labels: Vec<(String, Option<String>)>,
 }
 
+/// The result of labeling events.
+#[derive(Serialize, ToSchema)]
+struct LabelResult {
+    /// The number of events labeled.
+    #[serde(rename = "labelled")]
+    labeled: usize,
+    /// The IDs that match no event.
+    unknown: Vec<String>,
+    /// The IDs that match several events, which were not labeled.
+    ambiguous: Vec<String>,
+    warnings: Vec<String>,
+}
+
+/// Label events with their actual outcomes
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/policies/{policy}/labels",
+    operation_id = "label_events",
+    tag = "casework",
+    params(PolicyName),
+    request_body = LabelRequest,
+    responses((status = 200, description = "The known events were labeled.", body = LabelResult)),
+)]
 async fn label(
     State(context): AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
-    JsonBody(request): JsonBody<Labels>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<LabelRequest>,
+) -> Result<Json<LabelResult>, ApiError> {
     let (mut unknown, mut ambiguous) = (Vec::new(), Vec::new());
     for labels in request.labels.chunks(LABEL_BATCH_SIZE) {
         caller.check_revoked()?;
@@ -269,67 +429,110 @@ async fn label(
     let policy = registry.policies().find(&policy).ok().filter(|_| request.column.is_none());
     let labels: BTreeSet<&str> = request.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
     let label_warnings = labels.iter().filter_map(|label| policy?.event.label_warning(label));
-    let warnings: Json =
-        label_warnings.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
+    let warnings = label_warnings.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
     let labeled = request.labels.len() - unknown.len() - ambiguous.len();
-    ok(&json!({ "labelled": labeled, "unknown": unknown, "ambiguous": ambiguous, "warnings": warnings }))
+    Ok(Json(LabelResult { labeled, unknown, ambiguous, warnings }))
 }
 
-#[derive(Deserialize)]
+/// The reviews to return.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct Page {
+    /// The state to filter by. The default is `open`.
     state: Option<ReviewState>,
+    /// A timestamp. Only reviews of later decisions are returned.
+    #[param(value_type = Option<String>)]
     after: Option<TimestampArg>,
 }
 
+/// List the review queue
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/policies/{policy}/reviews",
+    operation_id = "list_reviews",
+    tag = "casework",
+    params(PolicyName, Page),
+    responses((status = 200, description = "A page of reviews.", body = ReviewPage)),
+)]
 async fn reviews(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<ReviewPage>, ApiError> {
     let (state, after_us) = (page.state.unwrap_or(ReviewState::Open), page.after.map_or(0, |after| after.0));
     run_review_call(node, &caller, ReviewsList { policy, state, after_us }).await
 }
 
-#[derive(Deserialize)]
+/// A change to the state of a review.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Review {
+struct ReviewRequest {
+    /// The event or decision ID. Omit it to claim the next review.
     id: Option<String>,
     state: ReviewState,
+    /// The reviewer. Required if authentication is disabled, and ignored otherwise.
+    #[schema(value_type = Option<String>)]
     reviewer: Option<Author>,
+    /// The label for the event. Required to close a review, and not allowed otherwise.
     verdict: Option<String>,
     note: Option<String>,
 }
 
+/// Claim, release or close a review
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/policies/{policy}/reviews",
+    operation_id = "update_review",
+    tag = "casework",
+    params(PolicyName),
+    request_body = ReviewRequest,
+    responses((status = 200, description = "The review, or none if the queue is empty.", body = ReviewPage)),
+)]
 async fn review(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
-    JsonBody(review): JsonBody<Review>,
-) -> Result<Response, ApiError> {
-    let Review { id, state, reviewer, verdict, note } = review;
+    JsonBody(review): JsonBody<ReviewRequest>,
+) -> Result<Json<ReviewPage>, ApiError> {
+    let ReviewRequest { id, state, reviewer, verdict, note } = review;
     let reviewer = author_of(&caller, reviewer).ok_or_else(|| {
         ApiError::malformed("missing reviewer; set `reviewer` in the request body, or pass --author NAME")
     })?;
     run_review_call(node, &caller, ReviewWork { policy, id, state, reviewer, verdict, note }).await
 }
 
-#[derive(Deserialize)]
+/// The start and extent of a link search.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
 struct Links {
+    /// The name of the entity to start from, such as `user`.
     entity: String,
+    /// The key of that entity.
     key: String,
+    /// The name of the shared entity, such as `device`.
     via: String,
+    /// The number of hops, 1 or 2. The default is 2.
     depth: Option<u16>,
 }
 
+/// Find linked entities
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/policies/{policy}/links",
+    operation_id = "find_links",
+    tag = "casework",
+    params(PolicyName, Links),
+    responses((status = 200, description = "The links.", body = EntityLinks)),
+)]
 async fn links(
     node: AppState,
     Extension(caller): CurrentCaller,
     Path(policy): Path<PolicyName>,
     QueryParams(request): QueryParams<Links>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<EntityLinks>, ApiError> {
     authorize_key_listing(&node, &caller, &policy.pack)?;
     let Links { entity, key, via, depth } = request;
     run_call(node, LinksFind { policy, entity, key, via, depth: depth.unwrap_or(2) }).await

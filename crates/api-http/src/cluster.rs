@@ -1,14 +1,8 @@
 //! Handlers for `/api/v1/cluster`: status, leadership transfer, node removal and draining. Every change
 //! returns the updated cluster report.
 
-use crate::{AdminContext, body, error::ApiError};
-use axum::{
-    Json, Router,
-    body::Body,
-    extract::State,
-    http::StatusCode,
-    routing::{get, post},
-};
+use crate::{AdminContext, arguments::JsonBody, error::ApiError};
+use axum::{Json, extract::State, http::StatusCode};
 use serde::Deserialize;
 use std::{sync::Arc, time::Duration};
 use tollgate_cluster::consensus::{Consensus, MembershipError, TICK_MS};
@@ -16,15 +10,24 @@ use tollgate_node::{
     calls::router::AdmissionError,
     peers::{cluster::Cluster, report::ClusterReport},
 };
+use utoipa::ToSchema;
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 type ReportResult = Result<Json<ClusterReport>, ApiError>;
 
-pub(crate) fn routes() -> Router<Arc<AdminContext>> {
-    Router::new()
-        .route("/api/v1/cluster", get(show))
-        .route("/api/v1/cluster/transfer", post(transfer))
-        .route("/api/v1/cluster/remove", post(remove))
-        .route("/api/v1/admin/drain", post(drain))
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NodeSelector {
+    /// The name of a node. A transfer chooses one if you omit it.
+    node: Option<String>,
+}
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<AdminContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(show))
+        .routes(routes!(transfer))
+        .routes(routes!(remove))
+        .routes(routes!(drain))
 }
 
 fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
@@ -38,13 +41,27 @@ fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {
     context.cluster.clone().ok_or_else(standalone)
 }
 
+/// Get the cluster status as seen by this node
+#[utoipa::path(
+    get, path = "/api/v1/cluster", operation_id = "get_cluster", tag = "cluster",
+    responses((status = 200, description = "The cluster status", body = ClusterReport))
+)]
 async fn show(context: State<Arc<AdminContext>>) -> ReportResult {
     Ok(Json(cluster(&context)?.report()))
 }
 
-async fn transfer(context: State<Arc<AdminContext>>, body: Body) -> ReportResult {
+/// Transfer leadership to another node
+#[utoipa::path(
+    post, path = "/api/v1/cluster/transfer", operation_id = "transfer_leadership", tag = "cluster",
+    request_body = NodeSelector,
+    responses((status = 200, description = "The cluster status", body = ClusterReport))
+)]
+async fn transfer(
+    context: State<Arc<AdminContext>>,
+    JsonBody(selector): JsonBody<NodeSelector>,
+) -> ReportResult {
     let cluster = cluster(&context)?;
-    let target = named_member(&cluster, body).await?;
+    let target = named_member(&cluster, selector)?;
     if target != Some(cluster.own.member) {
         // Spawn a task so that the transfer continues if the client disconnects.
         tokio::spawn(async move { cluster.hand_over(target).await })
@@ -54,8 +71,17 @@ async fn transfer(context: State<Arc<AdminContext>>, body: Body) -> ReportResult
     show(context).await
 }
 
-async fn remove(context: State<Arc<AdminContext>>, body: Body) -> ReportResult {
-    let member = named_member(&*cluster(&context)?, body).await?;
+/// Remove a node from the cluster
+#[utoipa::path(
+    post, path = "/api/v1/cluster/remove", operation_id = "remove_node", tag = "cluster",
+    request_body = NodeSelector,
+    responses((status = 200, description = "The cluster status", body = ClusterReport))
+)]
+async fn remove(
+    context: State<Arc<AdminContext>>,
+    JsonBody(selector): JsonBody<NodeSelector>,
+) -> ReportResult {
+    let member = named_member(&*cluster(&context)?, selector)?;
     let member = member.ok_or_else(|| ApiError::parameter("node", "specify the node to remove"))?;
     // A node that has just failed counts as alive for one election timeout. Wait that long, because a removal
     // that loses quorum cannot be undone.
@@ -65,24 +91,20 @@ async fn remove(context: State<Arc<AdminContext>>, body: Body) -> ReportResult {
     show(context).await
 }
 
+/// Transfer leadership away from this node and disconnect its clients
+#[utoipa::path(
+    post, path = "/api/v1/admin/drain", operation_id = "drain_node", tag = "cluster",
+    responses((status = 200, description = "The cluster status", body = ClusterReport))
+)]
 async fn drain(context: State<Arc<AdminContext>>) -> ReportResult {
     let cluster = cluster(&context)?;
     tokio::spawn(async move { cluster.drain().await }).await.map_err(|_| AdmissionError::Stopping)??;
     show(context).await
 }
 
-/// Resolves a body of the form `{"node": "name"}` to a member ID. Returns `None` if no node is specified.
-async fn named_member(cluster: &Cluster, body: Body) -> Result<Option<u64>, ApiError> {
-    #[derive(Deserialize)]
-    #[serde(deny_unknown_fields)]
-    struct NodeSelector {
-        node: Option<String>,
-    }
-    let body = body::read(body).await?;
-    let named = serde_json::from_slice::<NodeSelector>(if body.is_empty() { b"{}" } else { &body });
-    let Some(name) = named.map_err(|error| ApiError::malformed(error.to_string()))?.node else {
-        return Ok(None);
-    };
+/// Returns the member ID of the selected node, or `None` if no node is specified.
+fn named_member(cluster: &Cluster, selector: NodeSelector) -> Result<Option<u64>, ApiError> {
+    let Some(name) = selector.node else { return Ok(None) };
     let nodes = cluster.report().nodes.into_iter().map(|node| node.view);
     let members: Vec<_> = nodes.filter(|node| node.role.is_member()).collect();
     // A failed node and its replacement can share a name. Prefer the failed node.

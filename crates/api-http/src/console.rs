@@ -3,17 +3,20 @@
 //! The console needs no installation, loads no external resources, and gets its data from the public HTTP
 //! API.
 
-use crate::{error::ApiError, openapi};
+use crate::{error::ApiError, openapi::ApiDescription};
 use axum::{
     Router,
-    extract::Path,
+    extract::{Extension, Path},
     http::{HeaderMap, HeaderName, StatusCode, Uri, header},
     response::{Html, IntoResponse, Redirect, Response},
     routing::get,
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
-use std::{io::Write as _, sync::LazyLock};
+use std::{
+    io::Write as _,
+    sync::{Arc, LazyLock},
+};
 
 const HOME: &str = "/console/";
 
@@ -60,11 +63,11 @@ pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
 }
 
 /// Redirects browsers to the console, and returns the endpoint list to other clients.
-async fn root(headers: HeaderMap) -> Response {
+async fn root(Extension(api): Extension<Arc<ApiDescription>>, headers: HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
     match accepted.contains("text/html") {
         true => Redirect::to(HOME).into_response(),
-        false => Html(openapi::page()).into_response(),
+        false => Html(api.page()).into_response(),
     }
 }
 

@@ -2,17 +2,14 @@
 
 use crate::{
     HttpContext,
-    arguments::{QueryParams, ok},
+    arguments::{Json, QueryParams},
     budget,
     error::ApiError,
     histories,
 };
-use axum::{
-    extract::{Extension, Path, State},
-    response::Response,
-};
-use serde::Deserialize;
-use serde_json::{Map, Value as Json, json};
+use axum::extract::{Extension, Path, State};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value};
 use std::sync::Arc;
 use tollgate_engine::counters::Counters;
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
@@ -25,6 +22,7 @@ use tollgate_rules::{
         explanation,
         histories::{action_of, first_key},
         masking,
+        responses::{DecisionExplanation, DecisionSummary},
     },
     decision_id,
     model::{DecisionId, iso, outcome_name},
@@ -33,16 +31,28 @@ use tollgate_rules::{
 };
 use tollgate_services::status::historical_packs;
 use tollgate_sys::clock;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
-#[derive(Deserialize)]
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new().routes(routes!(list)).routes(routes!(summary)).routes(routes!(explain))
+}
+
+/// The decisions to return.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct DecisionFilter {
+#[into_params(parameter_in = Query)]
+struct DecisionFilter {
+    /// The maximum number of decisions. The default is 50.
     limit: Option<usize>,
     /// A cursor from an earlier response. Only newer decisions are returned.
+    #[param(value_type = Option<String>)]
     after: Option<i64>,
+    /// An action, as the policy names it.
     action: Option<String>,
     /// A comma-separated list of outcomes: `accept`, `review`, `reject` or `block`.
     outcome: Option<String>,
+    /// A policy name.
     policy: Option<String>,
     /// A rule that must have matched.
     rule: Option<String>,
@@ -50,17 +60,36 @@ pub(crate) struct DecisionFilter {
     about: Option<String>,
 }
 
+/// The most recent decisions that match a filter.
+#[derive(Serialize, ToSchema)]
+struct DecisionPage {
+    /// The time of the request.
+    as_of: String,
+    /// The `after` parameter with which to poll for newer decisions.
+    cursor: String,
+    /// The decisions, newest first.
+    decisions: Vec<DecisionSummary>,
+}
+
 const DEFAULT_LIMIT: usize = 50;
 
 /// Maximum number of decisions scanned per request, which bounds the cost of a selective filter.
 const SCANNED_MAX: usize = 20_000;
 
-/// Returns the most recent decisions that match the filter, newest first.
-pub(crate) async fn list(
+/// List recent decisions
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions",
+    operation_id = "list_decisions",
+    tag = "decisions",
+    params(DecisionFilter),
+    responses((status = 200, description = "The matching decisions.", body = DecisionPage)),
+)]
+async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<DecisionFilter>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<DecisionPage>, ApiError> {
     // A filter may decode thousands of decisions.
     budget::offload_handler().await;
     let mut outcomes = parse_outcomes(filter.outcome.as_deref())?;
@@ -90,9 +119,8 @@ pub(crate) async fn list(
             }
             let mut summary = explanation::summary(&id, &decision, policy.as_ref());
             if filter.matches(&summary) && found.len() < limit {
-                let grounds =
+                summary.grounds =
                     policy.and_then(|policy| explanation::effective_reasons_for(&policy, &decision));
-                summary.extend(grounds.map(|grounds| ("grounds".to_string(), json!(grounds))));
                 found.push((decision.decided_us, summary));
             }
         }
@@ -108,12 +136,10 @@ pub(crate) async fn list(
     // older than the newest one in this page, so the cursor must not pass the earliest read time.
     let cursor = newest_us.min(complete_us).max(filter.after.unwrap_or(0));
     let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = masked_for(&context, &registry, &caller, found.into(), "recent decisions").await?;
+    let mut found = masked_for(&context, &registry, &caller, found, "recent decisions").await?;
     // Filter again after masking, so that callers cannot discover masked keys by enumeration.
-    if let Json::Array(all) = &mut found {
-        all.retain(|summary| summary.as_object().is_some_and(|summary| filter.matches(summary)));
-    }
-    ok(&json!({ "as_of": iso(now_us), "cursor": cursor.to_string(), "decisions": found }))
+    found.retain(|summary| filter.matches(summary));
+    Ok(Json(DecisionPage { as_of: iso(now_us), cursor: cursor.to_string(), decisions: found }))
 }
 
 /// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
@@ -132,23 +158,17 @@ pub(crate) fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiErr
 }
 
 impl DecisionFilter {
-    fn matches(&self, summary: &Map<String, Json>) -> bool {
-        let field_matches = |member: &str, wanted: &Option<String>| {
-            wanted.as_ref().is_none_or(|wanted| summary[member].as_str() == Some(wanted))
-        };
-        let is_outcome = |wanted: &String| wanted.split(',').any(|wanted| summary["outcome"] == wanted);
-        let has_hit =
-            |wanted: &String| summary["rules"].as_array().into_iter().flatten().any(|it| it == wanted);
+    fn matches(&self, DecisionSummary { decision, rules, .. }: &DecisionSummary) -> bool {
+        let is_outcome = |wanted: &String| wanted.split(',').any(|wanted| decision.outcome == wanted);
         let is_about = |wanted: &String| {
-            let mut about = summary["about"].as_object().into_iter().flat_map(Map::values);
-            about.any(|key| match key {
-                Json::String(key) => key == wanted,
+            decision.about.values().any(|key| match key {
+                Value::String(key) => key == wanted,
                 number => number.to_string().eq(wanted),
             })
         };
-        field_matches("action", &self.action)
-            && field_matches("policy", &self.policy)
-            && self.rule.as_ref().is_none_or(has_hit)
+        self.action.as_ref().is_none_or(|action| *action == decision.action)
+            && self.policy.as_ref().is_none_or(|policy| *policy == decision.policy)
+            && self.rule.as_ref().is_none_or(|rule| rules.contains(rule))
             && self.outcome.as_ref().is_none_or(is_outcome)
             && self.about.as_ref().is_none_or(is_about)
     }
@@ -204,29 +224,39 @@ fn active_policy(registry: &Registry, decision: &StoredDecision<'_>) -> Option<A
         .cloned()
 }
 
-#[derive(Deserialize)]
+/// The choice among decisions with the same ID.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ExplainParams {
-    /// The 1-based index among decisions that share the ID, oldest first.
+#[into_params(parameter_in = Query)]
+struct ExplainParams {
+    /// The 1-based index among decisions that share the ID, oldest first. The default is the strictest.
     number: Option<usize>,
 }
 
-/// Returns the explanation of a decision. `id` is a decision ID or an event ID.
-pub(crate) async fn explain(
+/// Explain a decision
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions/{id}",
+    operation_id = "explain_decision",
+    tag = "decisions",
+    params(("id" = String, Path, description = "A decision ID or an event ID."), ExplainParams),
+    responses((status = 200, description = "The explanation.", body = DecisionExplanation)),
+)]
+async fn explain(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(id): Path<String>,
     QueryParams(ExplainParams { number }): QueryParams<ExplainParams>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<DecisionExplanation>, ApiError> {
     budget::offload_handler().await;
     let registry = context.router.registry();
     if let Some(explained) = histories::explain(&context, &caller, &id).await? {
-        return ok(&masked_for(&context, &registry, &caller, explained.into(), "decision").await?);
+        return Ok(Json(masked_for(&context, &registry, &caller, explained, "decision").await?));
     }
     let mut found = find(&context, &registry, &id).await?;
     let summary =
         |(id, decision): &_| explanation::summary(id, decision, active_policy(&registry, decision).as_ref());
-    let same_id: Option<Json> = (found.len() > 1).then(|| found.iter().map(summary).collect());
+    let same_id = (found.len() > 1).then(|| found.iter().map(summary).collect());
     let (id, decision) = found.swap_remove(choose(&found, &id, number)?);
     let active = active_policy(&registry, &decision);
     let policy = match active.clone().filter(|policy| explanation::can_explain(policy, &decision)) {
@@ -234,38 +264,58 @@ pub(crate) async fn explain(
         None => historical_policy(&context, &registry, decision.clone()).await?,
     };
     let mut explained = explanation::explain(&id, &decision, &policy);
-    explained.extend(same_id.map(|all| ("same_id".to_string(), all)));
+    explained.same_id = same_id;
     if let Some(current) = active.filter(|current| current.event.table_name == policy.event.table_name)
         && let Some(key) = first_key(&current.event, &current.sources, &decision)
     {
         let times = (decision.at_us, decision.decided_us);
         let history = histories::events_up_to(&context, &registry, &current, &key, times).await?;
-        explained.insert("history".to_string(), history);
+        explained.history = Some(history);
     }
-    ok(&masked_for(&context, &registry, &caller, explained.into(), "decision").await?)
+    Ok(Json(masked_for(&context, &registry, &caller, explained, "decision").await?))
 }
 
 /// Masks the personal data in `response` that the caller may not see. `source` names the data in the audit
 /// log.
-pub(crate) async fn masked_for(
+pub(crate) async fn masked_for<T: Serialize + DeserializeOwned>(
     context: &HttpContext,
     registry: &Registry,
     caller: &Caller,
-    response: Json,
+    response: T,
     source: &str,
-) -> Result<Json, ApiError> {
+) -> Result<T, ApiError> {
     if context.security.is_auth_disabled() {
         return Ok(response);
     }
+    let response = serde_json::to_value(response).map_err(masking_failed)?;
     let mut historical = Vec::new();
     for version in masking::historical_rulesets(registry.mask_context(), &response) {
         historical.extend(context.historical_exposures.get(&context.router, version).await?);
     }
-    Ok(caller.mask_response(
-        |response| masking::mask(registry.mask_context(), &historical, response),
-        response,
-        source,
-    ))
+    let mask = |response: &mut Value| masking::mask(registry.mask_context(), &historical, response);
+    serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
+}
+
+/// Like [`masked_for`], but for ledger or list entries. `writes` selects the policies that create them.
+pub(crate) fn masked_entries<T: Serialize + DeserializeOwned>(
+    context: &HttpContext,
+    caller: &Caller,
+    writes: impl Fn(&Policy) -> bool,
+    response: T,
+    source: &str,
+) -> Result<T, ApiError> {
+    if context.security.is_auth_disabled() {
+        return Ok(response);
+    }
+    let (registry, response) =
+        (context.router.registry(), serde_json::to_value(response).map_err(masking_failed)?);
+    let mask = |response: &mut Value| masking::mask_entries(registry.mask_context(), writes, response);
+    serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
+}
+
+/// Discards the error message, which could quote a personal value.
+fn masking_failed(_: serde_json::Error) -> ApiError {
+    ApiError::internal("cannot mask the personal data in the response".to_string())
 }
 
 type FoundDecision = (DecisionId, StoredDecision<'static>);
@@ -339,47 +389,110 @@ async fn historical_policy(
     })
 }
 
-/// Returns decision totals since the active policies were loaded.
-pub(crate) async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
+/// Decision totals since the active policies were loaded.
+#[derive(Serialize, ToSchema)]
+struct DecisionTotals {
+    /// The time of the response.
+    as_of: String,
+    decisions_total: u64,
+    latency_ms: DecisionLatency,
+    policies: Vec<PolicyTotals>,
+}
+
+/// Recent latency percentiles, in milliseconds.
+#[derive(Serialize, ToSchema)]
+struct DecisionLatency {
+    p50: f64,
+    p99: f64,
+}
+
+/// The decision totals of one policy.
+#[derive(Serialize, ToSchema)]
+struct PolicyTotals {
+    policy: String,
+    pack: String,
+    /// The stored procedure that evaluates the policy.
+    procedure: String,
+    /// Whether that procedure is a custom one.
+    compiled: bool,
+    /// The event column that holds each entity's key.
+    #[schema(value_type = Map<String, String>)]
+    entities: Map<String, Value>,
+    /// The active pack version.
+    ruleset: String,
+    decisions_total: u64,
+    outcomes: OutcomeTotals,
+    rules: Vec<RuleTotal>,
+}
+
+/// The number of decisions with each outcome.
+#[derive(Serialize, ToSchema)]
+struct OutcomeTotals {
+    accept: u64,
+    review: u64,
+    reject: u64,
+    block: u64,
+}
+
+/// The number of matches of one rule.
+#[derive(Serialize, ToSchema)]
+struct RuleTotal {
+    name: String,
+    hits_total: u64,
+}
+
+/// Get decision totals by policy
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions/summary",
+    operation_id = "get_decision_totals",
+    tag = "decisions",
+    responses((status = 200, description = "The totals.", body = DecisionTotals)),
+)]
+async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Json<DecisionTotals>, ApiError> {
     let registry = context.router.registry();
     let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
     let entries =
         policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
-    let policies: Vec<Json> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();
-    let total: u64 = policies.iter().filter_map(|policy| policy["decisions_total"].as_u64()).sum();
+    let policies: Vec<PolicyTotals> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();
+    let total: u64 = policies.iter().map(|policy| policy.decisions_total).sum();
     let latency = context.latency.last_interval(clock::wall_us() / 1000).histogram;
     let ms = |quantile| latency.value_at_quantile(quantile) as f64 / 1000.0;
-    let response = json!({
-        "as_of": iso(clock::wall_us()),
-        "decisions_total": total,
-        "latency_ms": { "p50": ms(0.5), "p99": ms(0.99) },
-        "policies": policies,
-    });
-    ok(&response)
+    Ok(Json(DecisionTotals {
+        as_of: iso(clock::wall_us()),
+        decisions_total: total,
+        latency_ms: DecisionLatency { p50: ms(0.5), p99: ms(0.99) },
+        policies,
+    }))
 }
 
-fn totals(policy: &Policy, outcomes: [u64; Outcome::ALL.len()], hits: impl Iterator<Item = u64>) -> Json {
-    let named = Outcome::ALL.into_iter().zip(outcomes).skip(1);
-    let named = named.map(|(outcome, count)| (outcome_name(outcome).to_string(), Json::from(count)));
+fn totals(
+    policy: &Policy,
+    outcomes: [u64; Outcome::ALL.len()],
+    hits: impl Iterator<Item = u64>,
+) -> PolicyTotals {
+    let [accept, review, reject, block] =
+        [Outcome::Accept, Outcome::Review, Outcome::Reject, Outcome::Block].map(|it| outcomes[it as usize]);
     let rules = policy.logic.rules.iter().zip(hits);
     let entities = policy.sources.entities.iter();
-    let entities = entities.map(|entity| (entity.name.clone(), json!(policy.event.names[entity.value])));
-    json!({
-        "policy": policy.id.name,
-        "pack": policy.id.pack,
-        "procedure": policy.trigger.procedure,
-        "compiled": policy.trigger.is_custom_procedure,
-        "entities": entities.collect::<Map<_, _>>(),
-        "ruleset": policy.id.ruleset.to_string(),
-        "decisions_total": outcomes.iter().sum::<u64>(),
-        "outcomes": named.collect::<Map<_, _>>(),
-        "rules": rules.map(|(rule, hits)| json!({ "name": rule.name, "hits_total": hits })).collect::<Json>(),
-    })
+    let entities =
+        entities.map(|entity| (entity.name.clone(), policy.event.names[entity.value].as_str().into()));
+    PolicyTotals {
+        policy: policy.id.name.clone(),
+        pack: policy.id.pack.clone(),
+        procedure: policy.trigger.procedure.clone(),
+        compiled: policy.trigger.is_custom_procedure,
+        entities: entities.collect(),
+        ruleset: policy.id.ruleset.to_string(),
+        decisions_total: outcomes.iter().sum(),
+        outcomes: OutcomeTotals { accept, review, reject, block },
+        rules: rules.map(|(rule, hits_total)| RuleTotal { name: rule.name.clone(), hits_total }).collect(),
+    }
 }
 
 /// Returns the totals of compiled procedures since startup, from the executors' counters. Procedures without
 /// decisions are omitted, because every node includes the metro procedures even if it never uses them.
-fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<Json> {
+fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<PolicyTotals> {
     let mut counters = Counters::default();
     context.board.counters().iter().for_each(|executor_counters| counters.add(executor_counters));
     let entries =

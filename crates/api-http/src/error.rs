@@ -17,6 +17,7 @@ use tollgate_schema::{
     ddl::Position,
 };
 use tollgate_sys::memory_pool::OutOfMemory;
+use utoipa::ToSchema;
 
 /// The default `Retry-After` in seconds, long enough for a queue to drain or a leader to be elected.
 const RETRY_AFTER_S: u64 = 1;
@@ -203,17 +204,21 @@ impl From<AdmissionError> for ApiError {
     }
 }
 
-#[derive(Serialize)]
-struct Body<'a> {
-    error: Details<'a>,
+/// The body of an error response.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ErrorResponse<'a> {
+    error: ErrorDetails<'a>,
 }
 
-#[derive(Serialize)]
-struct Details<'a> {
+#[derive(Serialize, ToSchema)]
+struct ErrorDetails<'a> {
+    /// A stable identifier, such as `invalid_parameter`.
     code: &'a str,
     message: &'a str,
+    /// The name of the invalid parameter, field or header.
     #[serde(skip_serializing_if = "Option::is_none")]
     parameter: Option<&'a str>,
+    /// The position of the error in the SQL text.
     #[serde(skip_serializing_if = "Option::is_none")]
     line: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -224,8 +229,8 @@ impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
         let parameter = self.parameter.as_deref();
-        let details = Details { code: self.code, message: &self.message, parameter, line, column };
-        let mut response = (self.status, axum::Json(Body { error: details })).into_response();
+        let details = ErrorDetails { code: self.code, message: &self.message, parameter, line, column };
+        let mut response = (self.status, axum::Json(ErrorResponse { error: details })).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));
         }

@@ -5,7 +5,8 @@ use crate::{
     access::{self, Action, Requirement},
     body, budget,
     error::ApiError,
-    policies, revocation, schemas, spans,
+    openapi::ApiDescription,
+    policies, query_check, revocation, schemas, spans,
 };
 use axum::{
     Router,
@@ -24,11 +25,12 @@ use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 pub(crate) struct Handlers {
     context: Arc<HttpContext>,
     routes: TowerToHyperService<Router>,
+    api: Arc<ApiDescription>,
 }
 
 impl Handlers {
-    pub(crate) fn new(context: Arc<HttpContext>, routes: Router) -> Handlers {
-        Handlers { context, routes: TowerToHyperService::new(routes) }
+    pub(crate) fn new(context: Arc<HttpContext>, routes: Router, api: ApiDescription) -> Handlers {
+        Handlers { context, routes: TowerToHyperService::new(routes), api: Arc::new(api) }
     }
 
     /// Handles a request. Policy endpoints change with each deployment, so they bypass the static router.
@@ -112,6 +114,7 @@ impl Handlers {
         let (started, (head, body)) = (clock::now(), request.into_parts());
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
+        query_check::check(&self.api, &head.method, &head.uri)?;
         caller.refresh();
         Ok(policies::decide(&self.context, &caller, policy, &head, &body, started).await?.into_response())
     }
@@ -123,9 +126,15 @@ impl Handlers {
         if let Requirement::Read(permission) | Requirement::Change(permission) = requirement {
             caller.require(permission, &action)?;
         }
+        if let Err(error) = query_check::check(&self.api, request.method(), request.uri()) {
+            // A client that is still sending its body would otherwise see a broken connection.
+            let _ = body::read_raw(request.into_body()).await;
+            return Err(error);
+        }
         let record =
             matches!(requirement, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
+        request.extensions_mut().insert(self.api.clone());
         let is_read =
             request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));
         let response = self.routes.call(revocation::guard_request(request, &caller)).await.into_response();

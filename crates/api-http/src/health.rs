@@ -13,8 +13,9 @@ use tollgate_node::runtime::{
 use tollgate_rules::model::iso;
 use tollgate_services::status::service::{ServiceState, ServiceStatus};
 use tollgate_sys::clock;
+use utoipa::ToSchema;
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 pub(crate) struct Health {
     status: ServiceState,
     /// Whether decisions are being made for this node's clients.
@@ -24,7 +25,7 @@ pub(crate) struct Health {
     #[serde(skip_serializing_if = "Option::is_none")]
     progress_problem: Option<&'static str>,
     #[serde(flatten)]
-    time: Time,
+    time: NodeTime,
     version: &'static str,
     uptime_s: u64,
     partitions: Vec<PartitionRole>,
@@ -37,11 +38,25 @@ pub(crate) struct Health {
     /// Calls that have blocked their partitions for at least one second.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     long_calls: Vec<LongCall>,
+    /// Absent during recovery.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<NodeDiscovery>,
+}
+
+/// The node's other ports, and the identity that its VoltDB port reports at login.
+#[derive(Serialize, ToSchema)]
+struct NodeDiscovery {
+    /// Creation time of the database, in milliseconds since the Unix epoch.
+    cluster_start_ms: i64,
+    /// VoltDB host ID within the cluster.
+    host_id: i32,
+    volt_port: u16,
+    kafka_port: u16,
 }
 
 /// The node's clock.
-#[derive(Serialize)]
-struct Time {
+#[derive(Serialize, ToSchema)]
+struct NodeTime {
     /// Formatted as in decision responses, for compatibility with the assessment service that this API
     /// replaces.
     timestamp: String,
@@ -49,21 +64,30 @@ struct Time {
     timestamp_us: i64,
 }
 
-impl Time {
-    fn now() -> Time {
+impl NodeTime {
+    fn now() -> NodeTime {
         let timestamp_us = clock::wall_us();
-        Time { timestamp: iso(timestamp_us), timestamp_us }
+        NodeTime { timestamp: iso(timestamp_us), timestamp_us }
     }
 }
 
 /// The progress of WAL replay.
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = RecoveryProgress)]
 struct Recovery {
     applied_bytes: u64,
     /// Zero while the WAL is still being read.
     total_bytes: u64,
 }
 
+/// Check whether this node is ready to serve requests
+#[utoipa::path(
+    get, path = "/api/v1/health", operation_id = "get_health", tag = "monitoring",
+    responses(
+        (status = 200, description = "The node is ready", body = Health),
+        (status = 503, description = "The node is not ready", body = Health),
+    )
+)]
 pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
     let service = ServiceStatus::gather(&context.status.health);
     let is_serving = service.is_ready && service.state != ServiceState::Stopping;
@@ -72,7 +96,7 @@ pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCod
         deciding: service.outage.is_none(),
         outage: service.outage,
         progress_problem: service.progress_problem,
-        time: Time::now(),
+        time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: service.uptime_s,
         partitions: service.partitions,
@@ -80,6 +104,12 @@ pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCod
         clock_warning: service.clock.warning(),
         recovery: None,
         long_calls: service.long_calls,
+        node: Some(NodeDiscovery {
+            cluster_start_ms: context.identity.cluster_start_ms,
+            host_id: context.identity.host_id(),
+            volt_port: context.identity.addresses.volt.port(),
+            kafka_port: context.identity.addresses.kafka.port(),
+        }),
     };
     (if is_serving { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, Json(health))
 }
@@ -93,7 +123,7 @@ pub(crate) async fn show_recovering(
         deciding: false,
         outage: Some("this node is recovering its data".to_string()),
         progress_problem: None,
-        time: Time::now(),
+        time: NodeTime::now(),
         version: env!("CARGO_PKG_VERSION"),
         uptime_s: progress.started.elapsed().as_secs(),
         partitions: Vec::new(),
@@ -101,6 +131,7 @@ pub(crate) async fn show_recovering(
         clock_warning: None,
         recovery: Some(Recovery { applied_bytes, total_bytes }),
         long_calls: Vec::new(),
+        node: None,
     };
     (StatusCode::SERVICE_UNAVAILABLE, Json(health))
 }

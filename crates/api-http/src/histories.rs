@@ -6,16 +6,12 @@
 
 use crate::{
     HttpContext,
-    arguments::{QueryParams, TimestampArg, ok},
+    arguments::{Json, QueryParams, TimestampArg},
     decisions::{masked_for, parse_outcomes},
     error::ApiError,
 };
-use axum::{
-    extract::{Extension, Path, State},
-    response::Response,
-};
-use serde::Deserialize;
-use serde_json::{Map, Value as Json, json};
+use axum::extract::{Extension, Path, State};
+use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, sync::Arc};
 use tollgate_node::{
     calls::system::{self, SystemCalls},
@@ -29,20 +25,45 @@ use tollgate_rules::{
         decisions::DECISIONS_MAX,
         explanation,
         histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
+        responses::{DecisionExplanation, DecisionSummary, EntityHistoryPage, HistoryEvent},
     },
     model::iso,
 };
 use tollgate_sys::clock;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
-#[derive(Deserialize)]
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new().routes(routes!(show))
+}
+
+/// The histories and events to return.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct HistoryFilter {
+#[into_params(parameter_in = Query)]
+struct HistoryFilter {
     /// The entity's name in policies, such as `card`.
     kind: Option<String>,
+    /// A policy name, optionally qualified as `pack.policy`.
     policy: Option<String>,
+    /// A comma-separated list of outcomes: `accept`, `review`, `reject` or `block`.
     outcome: Option<String>,
+    /// A timestamp. Only earlier events are returned.
+    #[param(value_type = Option<String>)]
     before: Option<TimestampArg>,
+    /// The number of events per history. The default is 50.
     limit: Option<usize>,
+}
+
+/// The histories of all entities with one key.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct EntityHistories {
+    /// The time of the response.
+    as_of: String,
+    /// The requested key.
+    key: String,
+    /// One history for each policy and entity kind that has data for the key.
+    histories: Vec<EntityHistoryPage>,
 }
 
 const DEFAULT_LIMIT: usize = 50;
@@ -58,13 +79,21 @@ struct Page {
     outcomes: u16,
 }
 
-/// Returns one history for each policy and entity kind that has data for the key.
-pub(crate) async fn show(
+/// Get the event history of a card, account or device
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions/about/{key}",
+    operation_id = "get_entity_history",
+    tag = "decisions",
+    params(("key" = String, Path, description = "The entity key."), HistoryFilter),
+    responses((status = 200, description = "The histories.", body = EntityHistories)),
+)]
+async fn show(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(key): Path<String>,
     QueryParams(filter): QueryParams<HistoryFilter>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<EntityHistories>, ApiError> {
     let page = Page {
         before_us: filter.before.map_or(i64::MAX, |before| before.0),
         limit: filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX),
@@ -95,8 +124,8 @@ pub(crate) async fn show(
     if histories.is_empty() && key.bytes().filter(u8::is_ascii_digit).count() >= NUMBER_DIGITS_MIN {
         token_check.map_err(ApiError::malformed)?;
     }
-    let response = json!({ "as_of": iso(clock::wall_us()), "key": key, "histories": histories });
-    ok(&masked_for(&context, &registry, &caller, response, "the history of").await?)
+    let response = EntityHistories { as_of: iso(clock::wall_us()), key, histories };
+    Ok(Json(masked_for(&context, &registry, &caller, response, "the history of").await?))
 }
 
 fn has_data(history: &EntityHistory) -> bool {
@@ -181,7 +210,7 @@ pub(crate) async fn newest(
     after_us: i64,
     limit: usize,
     outcomes: &[Outcome],
-) -> Result<Vec<(i64, Map<String, Json>)>, ApiError> {
+) -> Result<Vec<(i64, DecisionSummary)>, ApiError> {
     let outcomes = outcome_bits(outcomes.iter().copied().filter(|outcome| *outcome != Outcome::None));
     let (registry, mut found) = (context.router.registry(), Vec::new());
     for policy in compiled_policies(&registry).filter(|_| outcomes != 0).collect::<Vec<_>>() {
@@ -213,7 +242,7 @@ pub(crate) async fn explain(
     context: &HttpContext,
     caller: &Caller,
     text: &str,
-) -> Result<Option<Map<String, Json>>, ApiError> {
+) -> Result<Option<DecisionExplanation>, ApiError> {
     let registry = context.router.registry();
     let Some(EventId { procedure, key, at_us, ordinal }) = EventId::parse(text) else {
         return Ok(None);
@@ -230,7 +259,7 @@ pub(crate) async fn explain(
     };
     // Compiled procedures do not store the decision time.
     let history = events_up_to(context, &registry, policy, key, (at_us, i64::MAX)).await?;
-    explained.insert("history".to_string(), history);
+    explained.history = Some(history);
     Ok(Some(explained))
 }
 
@@ -242,7 +271,7 @@ pub(crate) async fn events_up_to(
     policy: &Policy,
     key: &str,
     (at_us, decided_us): (i64, i64),
-) -> Result<Json, ApiError> {
+) -> Result<Vec<HistoryEvent>, ApiError> {
     let page = Page { before_us: at_us + 1, limit: DEFAULT_LIMIT, outcomes: outcome_bits(Outcome::ALL) };
     let events = read(context, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events);
     let known = events.iter().filter(|event| {

@@ -11,33 +11,47 @@ use crate::{
     packs::{Files, candidate, deployed_pack},
 };
 use axum::{
-    Router,
     body::Body,
-    extract::{Extension, Path, State},
-    http::{StatusCode, header},
+    extract::{Extension, FromRequestParts, Path, State},
+    http::{StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
-    routing::post,
 };
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
-use std::{sync::Arc, time::Duration};
-use tokio::{sync::mpsc, time::timeout};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
+use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
+use tokio::{
+    sync::mpsc,
+    time::{error::Elapsed, timeout},
+};
 use tollgate_node::security::Caller;
-use tollgate_rules::{PolicyName, analysis::Period, casework::masking};
-use tollgate_services::rules::jobs::{Erasure, Job, JobEvent};
+use tollgate_rules::{
+    PolicyName,
+    analysis::{
+        Period,
+        results::{BacktestResult, PackReport},
+    },
+    casework::masking,
+};
+use tollgate_services::rules::jobs::{
+    Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
+};
 use tollgate_sys::clock;
+use utoipa::{
+    IntoParams, PartialSchema, ToSchema,
+    openapi::{OneOfBuilder, Ref, RefOr, Schema},
+};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// An empty line is sent after this long without output, so that clients do not time out.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 type Jobs = State<(Arc<HttpContext>, OperationLock)>;
 
-pub(crate) fn routes(context: &Arc<HttpContext>) -> Router {
-    Router::new()
-        .route("/api/v1/packs/{pack}/backtest", post(backtest))
-        .route("/api/v1/packs/{pack}/report", post(report))
-        .route("/api/v1/packs/{pack}/erase", post(erase))
-        .route("/api/v1/packs/{pack}/policies/{policy}/run", post(run))
+pub(crate) fn routes(context: &Arc<HttpContext>) -> OpenApiRouter {
+    OpenApiRouter::new()
+        .routes(routes!(backtest))
+        .routes(routes!(report))
+        .routes(routes!(erase))
+        .routes(routes!(run))
         .with_state((context.clone(), OperationLock::default()))
 }
 
@@ -45,77 +59,234 @@ fn period(since: Option<TimestampArg>, until: Option<TimestampArg>) -> Period {
     since.map_or(i64::MIN, |since| since.0)..until.map_or(i64::MAX, |until| until.0)
 }
 
-#[derive(Deserialize)]
+/// The rules and period of a backtest.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Backtest {
+struct BacktestRequest {
+    /// The file contents by name. If empty, each event is evaluated with the rules that decided it.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
     files: Files,
+    /// Whether to reinstate demoted rules.
     #[serde(default)]
     reinstate: bool,
+    /// The earliest event time to include.
+    #[schema(value_type = Option<String>)]
     since: Option<TimestampArg>,
+    /// The event time at which to stop, exclusive.
+    #[schema(value_type = Option<String>)]
     until: Option<TimestampArg>,
 }
 
+/// Backtest rules against past events
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/backtest",
+    operation_id = "backtest_pack",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name."), JobFormat),
+    request_body = BacktestRequest,
+    responses((
+        status = 200,
+        description = "The result or an error. In NDJSON, progress lines precede it.",
+        content((BacktestLine = "application/json"), (BacktestLine = "application/x-ndjson")),
+    )),
+)]
 async fn backtest(
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
+    format: JobFormat,
     Path(pack): Path<String>,
-    JsonBody(request): JsonBody<Backtest>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<BacktestRequest>,
+) -> Result<JobStream<BacktestResult>, ApiError> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
     // The candidate rules can read any column.
     caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
     let period = period(request.since, request.until);
-    stream_job(&context, &lock, caller, move |job| job.backtest(&pack, request.reinstate, period)).await
+    stream_job(&context, &lock, caller, format, move |job| job.backtest(&pack, request.reinstate, period))
+        .await
 }
 
-#[derive(Deserialize)]
+/// The period of a report.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Report {
+struct ReportRequest {
+    /// The earliest event time to include.
+    #[schema(value_type = Option<String>)]
     since: Option<TimestampArg>,
+    /// The event time at which to stop, exclusive.
+    #[schema(value_type = Option<String>)]
     until: Option<TimestampArg>,
 }
 
+/// Report the performance of each rule
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/report",
+    operation_id = "report_pack",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name."), JobFormat),
+    request_body = ReportRequest,
+    responses((
+        status = 200,
+        description = "The result or an error. In NDJSON, progress lines precede it.",
+        content((ReportLine = "application/json"), (ReportLine = "application/x-ndjson")),
+    )),
+)]
 async fn report(
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
+    format: JobFormat,
     Path(pack): Path<String>,
-    JsonBody(request): JsonBody<Report>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<ReportRequest>,
+) -> Result<JobStream<PackReport>, ApiError> {
     let pack = deployed_pack(&context, &pack)?.name;
     let registry = context.router.registry();
     // A report identifies events and their entities.
     if registry.policies().of_pack(&pack).any(|policy| masking::reads_personal(policy, registry.catalog())) {
         caller.audit_personal_read(format_args!("a report of {pack}"));
     }
-    stream_job(&context, &lock, caller, move |job| job.report(&pack, &period(request.since, request.until)))
-        .await
+    stream_job(&context, &lock, caller, format, move |job| {
+        job.report(&pack, &period(request.since, request.until))
+    })
+    .await
 }
 
+/// Erase an entity's data
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/erase",
+    operation_id = "erase_entity",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name."), JobFormat),
+    request_body = Erasure,
+    responses((
+        status = 200,
+        description = "The result or an error. In NDJSON, progress lines precede it.",
+        content((ErasureLine = "application/json"), (ErasureLine = "application/x-ndjson")),
+    )),
+)]
 async fn erase(
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
+    format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(erasure): JsonBody<Erasure>,
-) -> Result<Response, ApiError> {
-    stream_job(&context, &lock, caller, move |job| job.erase(&pack, &erasure)).await
+) -> Result<JobStream<ErasureResult>, ApiError> {
+    stream_job(&context, &lock, caller, format, move |job| job.erase(&pack, &erasure)).await
 }
 
+/// Run a scheduled policy now
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/policies/{policy}/run",
+    operation_id = "run_policy",
+    tag = "packs",
+    params(PolicyName, JobFormat),
+    responses((
+        status = 200,
+        description = "The result or an error. In NDJSON, progress lines precede it.",
+        content((RunLine = "application/json"), (RunLine = "application/x-ndjson")),
+    )),
+)]
 async fn run(
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
+    format: JobFormat,
     Path(policy): Path<PolicyName>,
-    _: JsonBody<Json>,
-) -> Result<Response, ApiError> {
-    stream_job(&context, &lock, caller, move |job| job.run_schedule(&policy, clock::wall_us(), false)).await
+    _: JsonBody<IgnoredAny>,
+) -> Result<JobStream<ScheduledRunResult>, ApiError> {
+    stream_job(&context, &lock, caller, format, move |job| job.run_schedule(&policy, clock::wall_us(), false))
+        .await
 }
 
-async fn stream_job(
+/// The response format that the client selected. Generated clients cannot parse NDJSON.
+#[derive(Clone, Copy, IntoParams)]
+#[into_params(parameter_in = Header)]
+struct JobFormat {
+    /// Send `application/json` to receive a single JSON value, without progress lines.
+    #[param(rename = "Accept", value_type = String, required = false, default = "application/json")]
+    is_single_value: bool,
+}
+
+impl<S: Sync> FromRequestParts<S> for JobFormat {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<JobFormat, Infallible> {
+        let accept = parts.headers.get(header::ACCEPT);
+        Ok(JobFormat {
+            is_single_value: accept.is_some_and(|accept| accept.as_bytes().starts_with(b"application/json")),
+        })
+    }
+}
+
+/// One line of a job's response. Empty lines keep the connection alive and must be skipped.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum JobLine<T> {
+    Progress(JobProgress),
+    Result(T),
+    Failure(JobFailure),
+}
+
+// utoipa inlines type arguments, which leaves the results without names in generated clients. These aliases
+// and implementations refer to them instead.
+type BacktestLine = JobLine<BacktestResult>;
+type ReportLine = JobLine<PackReport>;
+type ErasureLine = JobLine<ErasureResult>;
+type RunLine = JobLine<ScheduledRunResult>;
+
+impl<T: ToSchema> PartialSchema for JobLine<T> {
+    fn schema() -> RefOr<Schema> {
+        let variants = [JobProgress::name(), JobFailure::name(), T::name()].map(Ref::from_schema_name);
+        variants.into_iter().fold(OneOfBuilder::new(), OneOfBuilder::item).into()
+    }
+}
+
+impl<T: ToSchema> ToSchema for JobLine<T> {
+    fn name() -> Cow<'static, str> {
+        format!("{}Line", T::name()).into()
+    }
+
+    fn schemas(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+        fn add<V: ToSchema>(schemas: &mut Vec<(String, RefOr<Schema>)>) {
+            schemas.push((V::name().into(), V::schema()));
+            V::schemas(schemas);
+        }
+        add::<JobProgress>(schemas);
+        add::<JobFailure>(schemas);
+        add::<T>(schemas);
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct JobFailure {
+    error: JobError,
+}
+
+/// An error that occurred after the response had started.
+#[derive(Serialize, ToSchema)]
+struct JobError {
+    /// Always `job_failed`.
+    code: &'static str,
+    message: String,
+}
+
+/// The response of a running job with result type `T`.
+struct JobStream<T> {
+    /// The first event, unless waiting for it timed out.
+    first: Result<Option<JobEvent<T>>, Elapsed>,
+    events: mpsc::Receiver<JobEvent<T>>,
+    format: JobFormat,
+}
+
+async fn stream_job<T: Send + 'static>(
     context: &Arc<HttpContext>,
     lock: &OperationLock,
     caller: Caller,
-    work: impl FnOnce(&mut Job) -> anyhow::Result<Json> + Send + 'static,
-) -> Result<Response, ApiError> {
+    format: JobFormat,
+    work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
+) -> Result<JobStream<T>, ApiError> {
     let permit = lock.begin("another backtest, report, run or erasure is in progress")?;
     let job = Job::start(&context.rules, Some(caller), move |job| {
         let _permit = permit;
@@ -123,31 +294,40 @@ async fn stream_job(
     });
     let mut events =
         job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))?;
-    let mut next = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
-    if let Ok(Some(JobEvent::End(Err(error)))) = &next {
+    let first = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
+    if let Ok(Some(JobEvent::End(Err(error)))) = &first {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));
     }
-    let (lines, body) = mpsc::channel(1);
-    tokio::spawn(async move {
-        while let Some(line) = next.map_or(Some(String::new()), |event| event.map(line)) {
-            if lines.send(format!("{line}\n").into()).await.is_err() {
-                return;
-            }
-            next = timeout(KEEPALIVE_INTERVAL, events.recv()).await;
-        }
-    });
-    Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::new(Chunks(body))).into_response())
+    Ok(JobStream { first, events, format })
 }
 
-fn line(event: JobEvent) -> String {
-    let json = match event {
-        JobEvent::Progress { phase, done, total } => {
-            json!({ "progress": phase, "done": done, "of": total })
-        }
-        JobEvent::End(Ok(result)) => result,
-        JobEvent::End(Err(error)) => {
-            json!({ "error": { "code": "job_failed", "message": format!("{error:#}") } })
-        }
+impl<T: Serialize + Send + 'static> IntoResponse for JobStream<T> {
+    fn into_response(self) -> Response {
+        let JobStream { first: mut next, mut events, format } = self;
+        let (lines, body) = mpsc::channel(1);
+        tokio::spawn(async move {
+            while let Some(line) =
+                next.map_or(Some(String::new()), |event| event.map(|event| line(event, format)))
+            {
+                if lines.send(format!("{line}\n").into()).await.is_err() {
+                    return;
+                }
+                next = timeout(KEEPALIVE_INTERVAL, events.recv()).await;
+            }
+        });
+        let media_type = if format.is_single_value { "application/json" } else { "application/x-ndjson" };
+        ([(header::CONTENT_TYPE, media_type)], Body::new(Chunks(body))).into_response()
+    }
+}
+
+fn line<T: Serialize>(event: JobEvent<T>, format: JobFormat) -> String {
+    let line = match event {
+        JobEvent::Progress(_) if format.is_single_value => return String::new(),
+        JobEvent::Progress(progress) => JobLine::Progress(progress),
+        JobEvent::End(Ok(result)) => JobLine::Result(result),
+        JobEvent::End(Err(error)) => JobLine::Failure(JobFailure {
+            error: JobError { code: "job_failed", message: format!("{error:#}") },
+        }),
     };
-    json.to_string()
+    serde_json::to_string(&line).expect("all map keys are strings")
 }

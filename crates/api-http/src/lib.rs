@@ -2,11 +2,12 @@
 //!
 //! A request passes through `connection` (time and memory limits), `origins` (cross-origin checks) and
 //! `access` (authorization) to `handlers`. On a follower, `relay` forwards it to the leader. Most other
-//! modules implement one group of endpoints, and `openapi` describes them all.
+//! modules implement one group of endpoints, and `openapi` derives their description.
 
 mod access;
 mod accounts;
 mod admin;
+mod api_keys;
 mod arguments;
 mod backup;
 mod bank_messages;
@@ -35,6 +36,7 @@ mod packs;
 mod parameters;
 mod policies;
 mod procedures;
+mod query_check;
 pub mod recovering;
 mod relay;
 mod results;
@@ -48,22 +50,17 @@ mod streams;
 mod tokens;
 mod volt_json;
 
-use axum::{
-    Router,
-    extract::State,
-    http::{Method, StatusCode, Uri},
-    response::Response,
-    routing::{get, post},
-};
+use axum::http::{Method, StatusCode, Uri};
 #[doc(hidden)]
 pub use body::decoded_bytes;
 pub use context::{AdminContext, HttpContext};
 use error::ApiError;
-pub use openapi::ENDPOINTS;
 use origins::OriginPolicy;
 use std::sync::Arc;
 use tollgate_procedures::Procedure;
 use tollgate_services::sql::system_procedures::SystemProcedures;
+use utoipa::OpenApi as _;
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// Serves the HTTP API on `listener` until the task is canceled.
 pub async fn serve(
@@ -72,71 +69,64 @@ pub async fn serve(
     system: Arc<dyn SystemProcedures>,
     admin: Arc<AdminContext>,
 ) {
+    let (routes, description) = router(&context, system, admin).split_for_parts();
+    let routes = routes
+        .fallback(async |uri: Uri| policies::path_not_found(&uri))
+        .method_not_allowed_fallback(wrong_method);
     let relay = |cluster| relay::Relay::new(cluster, context.clone());
     let service = connection::Service {
         origin_policy: OriginPolicy::new(&context.config),
         memory_pool: context.memory_pool.clone(),
         relay: context.cluster.clone().map(relay),
-        handlers: handlers::Handlers::new(context.clone(), router(&context, system, admin)),
+        handlers: handlers::Handlers::new(context.clone(), routes, openapi::ApiDescription(description)),
     };
     connection::accept(listener, Arc::new(service), context.port.clone()).await;
 }
 
-fn router(context: &Arc<HttpContext>, system: Arc<dyn SystemProcedures>, admin: Arc<AdminContext>) -> Router {
-    let calls = Router::new()
-        .route("/api/v1/procedures/{name}", post(procedures::call))
-        .route("/api/v1/streams", get(streams::list))
-        .route("/api/v1/streams/{name}", get(streams::read))
-        .route("/api/v1/decisions", get(decisions::list))
-        .route("/api/v1/decisions/summary", get(decisions::summary))
-        .route("/api/v1/decisions/{id}", get(decisions::explain))
-        .route("/api/v1/decisions/about/{key}", get(histories::show))
-        .route("/api/v1/lists", get(lists::names))
-        .route("/api/v1/lists/{name}", get(lists::entries).post(lists::change))
-        .route("/api/v1/tokens", post(tokens::tokenize))
-        .route("/mcp", post(mcp::handle))
-        .route("/openapi.json", get(document))
-        .merge(session::routes())
-        .merge(accounts::routes())
+fn router(
+    context: &Arc<HttpContext>,
+    system: Arc<dyn SystemProcedures>,
+    admin: Arc<AdminContext>,
+) -> OpenApiRouter {
+    let volt_json =
+        volt_json::VoltJson { context: context.clone(), address: admin.identity.addresses.http, system };
+    let maintenance = OpenApiRouter::new()
+        .routes(routes!(admin::snapshot))
+        .routes(routes!(admin::accept_clock))
+        .with_state((admin.clone(), admin::OperationLock::default()));
+    let backup = OpenApiRouter::new()
+        .routes(routes!(backup::show, backup::send))
+        .with_state((admin.clone(), admin::OperationLock::default()));
+    let monitoring = OpenApiRouter::new()
+        .routes(routes!(exports::show))
+        .routes(routes!(health::show))
+        .routes(routes!(status::show))
+        .routes(routes!(metrics::show))
+        .merge(cluster::routes())
+        .with_state(admin);
+    OpenApiRouter::with_openapi(openapi::Root::openapi())
+        .routes(routes!(procedures::call))
+        .routes(routes!(sql::handle))
+        .routes(routes!(streams::list))
+        .routes(routes!(streams::read))
+        .routes(routes!(mcp::handle))
+        .routes(routes!(openapi::show))
+        .merge(decisions::routes())
+        .merge(histories::routes())
+        .merge(lists::routes())
+        .merge(tokens::routes())
         .merge(packs::routes())
         .merge(casework::routes())
-        .merge(schemas::routes())
-        .merge(console::routes())
-        .fallback(async |uri: Uri| policies::path_not_found(&uri))
-        .with_state(context.clone());
-    let volt_json = Router::new()
-        .route("/api/1.0/", volt_json::routes(volt_json::Form::Arrays))
-        .route("/api/2.0/", volt_json::routes(volt_json::Form::Objects))
-        .with_state(Arc::new(volt_json::VoltJson {
-            context: context.clone(),
-            address: admin.identity.addresses.http,
-            system,
-        }));
-    let maintenance = Router::new()
-        .route("/api/v1/admin/snapshot", post(admin::snapshot))
-        .route("/api/v1/admin/accept-clock", post(admin::accept_clock))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let monitoring = Router::new()
-        .route("/api/v1/exports", get(exports::show))
-        .route("/api/v1/health", get(health::show))
-        .route("/api/v1/status", get(status::show))
-        .route("/metrics", get(metrics::show))
-        .merge(cluster::routes())
-        .with_state(admin.clone());
-    let backup = Router::new()
-        .route("/api/v1/admin/backup", get(backup::show).post(backup::send))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let all = calls
-        .merge(volt_json)
+        .merge(session::routes())
+        .merge(accounts::routes())
+        // Confluent specifies the registry's API, and the console is not an API.
+        .merge(schemas::routes().merge(console::routes()).into())
+        .with_state(context.clone())
+        .merge(jobs::routes(context))
+        .merge(monitoring)
         .merge(maintenance)
         .merge(backup)
-        .merge(monitoring)
-        .merge(jobs::routes(context));
-    all.merge(sql::routes(context)).method_not_allowed_fallback(wrong_method)
-}
-
-async fn document(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
-    procedures::json_response(StatusCode::OK, openapi::document(&context.router.registry())?)
+        .merge(volt_json::routes().with_state(Arc::new(volt_json)))
 }
 
 async fn wrong_method(method: Method, uri: Uri) -> ApiError {

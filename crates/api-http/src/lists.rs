@@ -2,94 +2,157 @@
 
 use crate::{
     HttpContext,
-    arguments::{JsonBody, QueryParams, ok},
+    arguments::{Json, JsonBody, QueryParams},
+    decisions::masked_entries,
     error::ApiError,
 };
-use axum::{
-    extract::{Extension, Path, State},
-    response::Response,
-};
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use axum::extract::{Extension, Path, State};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy,
-    casework::masking,
     model::{self, iso},
     runtime::lists::{self, ENTRIES_MAX, EntryText, ListChange, ListEntry, ListNames, ListRead},
 };
 use tollgate_schema::value::timestamp::parse_iso8601;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
-/// Returns the names of all lists.
-pub(crate) async fn names(State(context): State<Arc<HttpContext>>) -> Result<Response, ApiError> {
-    let names = system::call(&context.router, Some(0), ListNames {}).await?;
-    ok(&json!({ "lists": names }))
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new().routes(routes!(names)).routes(routes!(entries)).routes(routes!(change))
 }
 
-#[derive(Deserialize)]
+/// The names of all lists.
+#[derive(Serialize, ToSchema)]
+struct ListDirectory {
+    lists: Vec<String>,
+}
+
+/// Get the names of all lists
+#[utoipa::path(
+    get,
+    path = "/api/v1/lists",
+    operation_id = "list_lists",
+    tag = "lists",
+    responses((status = 200, description = "The list names.", body = ListDirectory)),
+)]
+async fn names(State(context): State<Arc<HttpContext>>) -> Result<Json<ListDirectory>, ApiError> {
+    let names = system::call(&context.router, Some(0), ListNames {}).await?;
+    Ok(Json(ListDirectory { lists: names }))
+}
+
+/// The range of entries to return.
+#[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Page {
+#[into_params(parameter_in = Query)]
+struct Page {
     /// The last entry of the previous page.
     after: Option<String>,
+    /// The maximum number of entries. The default is 1000.
     limit: Option<i64>,
 }
 
-/// Returns a page of a list's entries in sorted order.
-pub(crate) async fn entries(
+/// A page of a list's entries, in sorted order.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct ListEntryPage {
+    list: String,
+    entries: Vec<StoredListEntry>,
+}
+
+/// An entry of a list.
+#[derive(Serialize, Deserialize, ToSchema)]
+struct StoredListEntry {
+    entry: String,
+    /// The expiration time, or null if the entry is permanent.
+    until: Option<String>,
+    /// The reason for the entry. It is masked if it may contain personal data.
+    reason: Option<String>,
+    /// The user or decision that added the entry.
+    author: Option<String>,
+    /// The time at which the entry was added.
+    at: String,
+}
+
+/// Get the entries of a list
+#[utoipa::path(
+    get,
+    path = "/api/v1/lists/{name}",
+    operation_id = "get_list_entries",
+    tag = "lists",
+    params(("name" = String, Path, description = "The list name."), Page),
+    responses((status = 200, description = "A page of entries.", body = ListEntryPage)),
+)]
+async fn entries(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(list): Path<String>,
     QueryParams(page): QueryParams<Page>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<ListEntryPage>, ApiError> {
     let limit = page.limit.unwrap_or(1000).clamp(1, ENTRIES_MAX as i64);
     let call = ListRead { list: list.clone(), after: page.after.unwrap_or_default(), limit };
     let entries = system::call(&context.router, Some(0), call).await?;
     let entries = entries.ok_or_else(|| ApiError::not_found(format!("list {list} does not exist")))?;
-    let rows = entries.iter().map(|entry| {
-        json!({
-            "entry": entry.entry,
-            "until": entry.until_us.map(iso),
-            "reason": entry.reason,
-            "author": entry.author,
-            "at": iso(entry.at_us),
-        })
+    let rows = entries.into_iter().map(|entry| StoredListEntry {
+        entry: entry.entry,
+        until: entry.until_us.map(iso),
+        reason: entry.reason,
+        author: entry.author,
+        at: iso(entry.at_us),
     });
-    let response = json!({ "list": list, "entries": rows.collect::<Vec<_>>() });
+    let response = ListEntryPage { list: list.clone(), entries: rows.collect() };
     let writes = |policy: &Policy| policy.sources.lists.iter().any(|known| known.name == list);
-    let mask = |response: &mut Json| {
-        masking::mask_entries(context.router.registry().mask_context(), writes, response)
-    };
-    ok(&caller.mask_response(mask, response, "list entry reasons"))
+    masked_entries(&context, &caller, writes, response, "list entry reasons").map(Json)
 }
 
-#[derive(Deserialize)]
+/// The entries to add and remove in one transaction.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Change {
+struct ListChangeRequest {
     #[serde(default)]
-    put: Vec<Put>,
+    put: Vec<NewListEntry>,
     #[serde(default)]
     remove: Vec<EntryText>,
 }
 
-#[derive(Deserialize)]
+/// An entry to add or replace.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Put {
+struct NewListEntry {
     entry: EntryText,
     /// The expiration time. The entry is permanent if this is omitted.
     until: Option<String>,
     reason: Option<String>,
+    /// The author to record if authentication is disabled.
     author: Option<String>,
 }
 
-/// Adds and removes list entries.
-pub(crate) async fn change(
+/// The result of changing a list.
+#[derive(Serialize, ToSchema)]
+struct ListChangeResult {
+    /// The number of entries added or replaced.
+    put: usize,
+    /// The number of entries removed.
+    removed: i64,
+}
+
+/// Add or remove list entries
+#[utoipa::path(
+    post,
+    path = "/api/v1/lists/{name}",
+    operation_id = "change_list",
+    tag = "lists",
+    params(("name" = String, Path, description = "The list name.")),
+    request_body = ListChangeRequest,
+    responses((status = 200, description = "The list was changed.", body = ListChangeResult)),
+)]
+async fn change(
     State(context): State<Arc<HttpContext>>,
     Path(list): Path<String>,
     Extension(caller): Extension<Caller>,
-    JsonBody(Change { put, remove }): JsonBody<Change>,
-) -> Result<Response, ApiError> {
+    JsonBody(ListChangeRequest { put, remove }): JsonBody<ListChangeRequest>,
+) -> Result<Json<ListChangeResult>, ApiError> {
     if put.len() + remove.len() > ENTRIES_MAX {
         return Err(ApiError::malformed(format!("too many entries; the limit is {ENTRIES_MAX} per request")));
     }
@@ -106,7 +169,7 @@ pub(crate) async fn change(
     // Also remove the raw value, which may have been added before the list's match mode was set.
     let remove =
         remove.into_iter().flat_map(|EntryText(entry)| stored(&entry).into_iter().chain([entry])).collect();
-    let entry = |put: Put| -> Result<ListEntry, ApiError> {
+    let entry = |put: NewListEntry| -> Result<ListEntry, ApiError> {
         let until_us = put.until.as_deref().map(|until| {
             parse_iso8601(until.trim()).ok_or_else(|| {
                 ApiError::parameter(
@@ -126,6 +189,5 @@ pub(crate) async fn change(
     let count = put.len();
     let put = put.into_iter().map(entry).collect::<Result<Vec<_>, _>>()?;
     let removed = system::call(&context.router, None, ListChange { list, put, remove }).await?;
-    let changed: Json = json!({ "put": count, "removed": removed });
-    ok(&changed)
+    Ok(Json(ListChangeResult { put: count, removed }))
 }

@@ -8,16 +8,20 @@ use axum::{
 };
 use std::time::Duration;
 use tollgate_node::runtime::executors::LocalCopy;
+use utoipa::IntoParams;
 
 /// The response header with the staleness of the returned rows, in milliseconds.
 pub(crate) const AGE_HEADER: &str = "tollgate-age-ms";
 
 /// The staleness bound of a request, and the replica selected to serve it.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy, Default, IntoParams)]
+#[into_params(parameter_in = Header)]
 pub(crate) struct MaxAge {
-    /// The value of `Max-Age-Ms`. The header is valid only on read-only requests.
+    /// Makes the request read-only, and lets a follower serve it from data up to this many milliseconds old.
+    #[param(rename = "Max-Age-Ms", value_type = Option<u64>, nullable = false)]
     pub(crate) limit: Option<Duration>,
     /// The local replica, if this node serves the request from it.
+    #[param(ignore, value_type = bool)]
     pub(crate) copy: Option<LocalCopy>,
 }
 

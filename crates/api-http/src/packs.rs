@@ -4,20 +4,15 @@
 
 use crate::{
     HttpContext,
-    arguments::{Author, DurationArg, JsonBody, author_of, ok},
-    call::to_json,
+    arguments::{Author, DurationArg, Json, JsonBody, author_of},
     error::ApiError,
-    procedures::{identity, json_response},
+    procedures::identity,
 };
 use axum::{
-    Router,
     extract::{Extension, Path, State},
     http::{HeaderMap, StatusCode, header},
-    response::Response,
-    routing::{get, post},
 };
-use serde::Deserialize;
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_config::limits;
 use tollgate_node::{
@@ -30,9 +25,12 @@ use tollgate_registry::{
     schema_change::SchemaChangeError,
 };
 use tollgate_rules::{
-    PackError,
+    Diagnostic, PackError,
     compile::costs,
-    deploy::deployments::{DeploymentTerms, DeploymentsRead, common_base},
+    deploy::{
+        deployments::{Deployment, DeploymentEntry, DeploymentTerms, DeploymentsRead, common_base},
+        diff::Difference,
+    },
     model::{Guard, Ruleset, iso},
     runtime::guards::{self, ByRule, GuardRequest},
 };
@@ -41,23 +39,25 @@ use tollgate_services::rules::{
     conflict::WorkingCopy,
     deployment::{DeployRequest, Receipt, active_pack, active_ruleset, version},
 };
+use utoipa::ToSchema;
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// File contents by file name.
 pub(crate) type Files = BTreeMap<String, String>;
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    Router::new()
-        .route("/api/v1/packs", get(list))
-        .route("/api/v1/packs/{pack}", post(deploy))
-        .route("/api/v1/packs/{pack}/rulesets/{ruleset}", get(ruleset_files))
-        .route("/api/v1/packs/{pack}/pull", post(pull))
-        .route("/api/v1/packs/{pack}/check", post(check))
-        .route("/api/v1/packs/{pack}/diff", post(diff))
-        .route("/api/v1/packs/{pack}/shadow", post(shadow))
-        .route("/api/v1/packs/{pack}/rollback", post(roll_back))
-        .route("/api/v1/packs/{pack}/history", get(history))
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(list))
+        .routes(routes!(deploy))
+        .routes(routes!(ruleset_files))
+        .routes(routes!(pull))
+        .routes(routes!(check))
+        .routes(routes!(diff))
+        .routes(routes!(shadow))
+        .routes(routes!(roll_back))
+        .routes(routes!(history))
 }
 
 /// Returns the active version of a pack.
@@ -76,23 +76,57 @@ pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError>
     Ok(PackDef { name, files: files.into_iter().collect() })
 }
 
-async fn list(State(context): AppState) -> Result<Response, ApiError> {
+/// The active rule packs.
+#[derive(Serialize, ToSchema)]
+struct PackList {
+    packs: Vec<ActivePack>,
+    /// Whether rule changes require approval by a second user.
+    four_eyes: bool,
+}
+
+/// The active version of a pack.
+#[derive(Serialize, ToSchema)]
+struct ActivePack {
+    pack: String,
+    /// The version, as 16 hexadecimal digits.
+    ruleset: String,
+    /// The version that runs in shadow mode.
+    shadow: Option<String>,
+    guards: Vec<RuleGuard>,
+    /// The policy names.
+    policies: Vec<String>,
+    /// The file contents by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    files: Files,
+}
+
+/// List active rule packs
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs",
+    operation_id = "list_packs",
+    tag = "packs",
+    responses((status = 200, description = "The active packs.", body = PackList)),
+)]
+async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
     let registry = context.router.registry();
     let packs = registry.catalog().packs.iter().map(|pack| {
         let policies = registry.policies().of_pack(&pack.name);
         let files = pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name));
-        json!({
-            "pack": pack.name,
-            "ruleset": active_ruleset(&registry, pack).to_string(),
-            "shadow": tollgate_rules::compile::shadow::pack_of(pack).map(|shadow| tollgate_rules::ruleset(&shadow).to_string()),
-            "guards": guards_of(pack),
-            "policies": policies.map(|policy| policy.id.name.as_str()).collect::<Json>(),
-            "files": files.cloned().collect::<Files>(),
-        })
+        ActivePack {
+            pack: pack.name.clone(),
+            ruleset: active_ruleset(&registry, pack).to_string(),
+            shadow: tollgate_rules::compile::shadow::pack_of(pack)
+                .map(|shadow| tollgate_rules::ruleset(&shadow).to_string()),
+            guards: guards_of(pack),
+            policies: policies.map(|policy| policy.id.name.clone()).collect(),
+            files: files.cloned().collect::<Files>(),
+        }
     });
-    ok(
-        &json!({ "packs": packs.collect::<Json>(), "four_eyes": context.rules.change_control.requires_four_eyes() }),
-    )
+    Ok(Json(PackList {
+        packs: packs.collect(),
+        four_eyes: context.rules.change_control.requires_four_eyes(),
+    }))
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
@@ -100,13 +134,35 @@ fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
     Ruleset::parse(text).ok_or_else(|| ApiError::parameter(parameter, reason()))
 }
 
+/// An active, earlier, shadow or proposed version of a pack.
+#[derive(Serialize, ToSchema)]
+struct PackVersion {
+    pack: String,
+    ruleset: String,
+    /// The file contents by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    files: Files,
+}
+
+/// Get the files of a pack version
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/rulesets/{ruleset}",
+    operation_id = "get_pack_version",
+    tag = "packs",
+    params(
+        ("pack" = String, Path, description = "The pack name."),
+        ("ruleset" = String, Path, description = "The version, as 16 hexadecimal digits."),
+    ),
+    responses((status = 200, description = "The files.", body = PackVersion)),
+)]
 async fn ruleset_files(
     State(context): AppState,
     Path((name, ruleset)): Path<(String, String)>,
-) -> Result<Response, ApiError> {
+) -> Result<Json<PackVersion>, ApiError> {
     let (pack, ruleset) = (deployed_pack(&context, &name)?, parse_ruleset("ruleset", &ruleset)?);
     let files: Files = version(&context.rules, &pack, ruleset).await?.files.into_iter().collect();
-    ok(&json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files }))
+    Ok(Json(PackVersion { pack: pack.name.clone(), ruleset: ruleset.to_string(), files }))
 }
 
 fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
@@ -114,19 +170,44 @@ fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
     recent.iter().map(|base| parse_ruleset("bases", base)).collect()
 }
 
-#[derive(Deserialize)]
+/// The origin of a local copy of a pack.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Pull {
+struct PullRequest {
+    /// The versions that the copy has been based on, oldest first.
     #[serde(default)]
     bases: Vec<String>,
 }
 
-/// Returns the active files, and those of the version that the client's copy is based on.
+/// The active version of a pack, and the base for merging it into a local copy.
+#[derive(Serialize, ToSchema)]
+struct PullResult {
+    pack: String,
+    /// The active version.
+    ruleset: String,
+    /// The file contents by name.
+    #[schema(value_type = BTreeMap<String, String>)]
+    files: Files,
+    /// The files of the last of `bases` that has been active on this server. Empty if there is none.
+    #[schema(value_type = BTreeMap<String, String>)]
+    base_files: Files,
+}
+
+/// Get the deployed files and the base of a local copy
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/pull",
+    operation_id = "pull_pack",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    request_body = PullRequest,
+    responses((status = 200, description = "The files of both versions.", body = PullResult)),
+)]
 async fn pull(
     State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(request): JsonBody<Pull>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<PullRequest>,
+) -> Result<Json<PullResult>, ApiError> {
     let pack = deployed_pack(&context, &name)?.name;
     let history = system::call(&context.router, Some(0), DeploymentsRead { pack }).await?;
     let registry = context.router.registry();
@@ -138,21 +219,30 @@ async fn pull(
     };
     let files: Files =
         pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name)).cloned().collect();
-    ok(
-        &json!({ "pack": pack.name, "ruleset": ruleset.to_string(), "files": files, "base_files": base_files }),
-    )
+    Ok(Json(PullResult { pack: pack.name.clone(), ruleset: ruleset.to_string(), files, base_files }))
 }
 
-fn guards_of(pack: &PackDef) -> Json {
+/// A guard, which demotes a rule that declines far more events than its backtest predicted.
+#[derive(Serialize, ToSchema)]
+struct RuleGuard {
+    policy: String,
+    rule: String,
+    /// The predicted percentage of decisions that the rule declines.
+    expected_percent: f64,
+    /// The end of the guard period.
+    guarded_until: String,
+    /// Whether the rule was demoted, so that it no longer affects decisions.
+    demoted: bool,
+}
+
+fn guards_of(pack: &PackDef) -> Vec<RuleGuard> {
     let policy_guards = |(policy, rules): (String, BTreeMap<String, Guard>)| {
-        rules.into_iter().map(move |(rule, guard)| {
-            json!({
-                "policy": policy,
-                "rule": rule,
-                "expected_percent": f64::from(guard.per_million) / 10_000.0,
-                "guarded_until": iso(guard.until_us),
-                "demoted": guard.is_demoted,
-            })
+        rules.into_iter().map(move |(rule, guard)| RuleGuard {
+            policy: policy.clone(),
+            rule,
+            expected_percent: f64::from(guard.per_million) / 10_000.0,
+            guarded_until: iso(guard.until_us),
+            demoted: guard.is_demoted,
         })
     };
     guards::of(pack).into_iter().flat_map(policy_guards).collect()
@@ -176,53 +266,96 @@ fn deploy_request(
     }
 }
 
+/// The result of a deployment or rollback.
+#[derive(Serialize, ToSchema)]
+struct DeployResult {
+    pack: String,
+    /// The version that was activated or proposed.
+    ruleset: String,
+    /// The version that was active before the request, or null for a new pack.
+    before: Option<String>,
+    /// Whether the change awaits approval by a second user.
+    proposal: bool,
+    guards: Vec<RuleGuard>,
+    warnings: Vec<String>,
+}
+
 fn deploy_response(
     context: &HttpContext,
     name: &str,
     before: &Registry,
-    receipt: &Receipt,
-) -> Result<Response, ApiError> {
-    let body = json!({
-        "pack": name,
-        "ruleset": receipt.ruleset.to_string(),
-        "before": active_pack(before, name).ok().map(|pack| active_ruleset(before, pack).to_string()),
-        "proposal": receipt.is_proposal,
-        "guards": active_pack(&context.router.registry(), name).map_or(json!([]), guards_of),
-        "warnings": receipt.warnings,
-    });
-    json_response(if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, to_json(&body)?)
+    receipt: Receipt,
+) -> (StatusCode, Json<DeployResult>) {
+    let body = DeployResult {
+        pack: name.to_string(),
+        ruleset: receipt.ruleset.to_string(),
+        before: active_pack(before, name).ok().map(|pack| active_ruleset(before, pack).to_string()),
+        proposal: receipt.is_proposal,
+        guards: active_pack(&context.router.registry(), name).map(guards_of).unwrap_or_default(),
+        warnings: receipt.warnings,
+    };
+    (if receipt.is_proposal { StatusCode::ACCEPTED } else { StatusCode::OK }, Json(body))
 }
 
-#[derive(Deserialize)]
+/// A pack to deploy.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Deployment {
+struct PackDeployment {
+    /// The file contents by name.
+    #[schema(value_type = BTreeMap<String, String>)]
     files: Files,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
+    /// A note for the deployment history.
     note: Option<String>,
-    guard: Option<Guards>,
+    guard: Option<GuardSettings>,
+    /// Whether to reinstate demoted rules.
     #[serde(default)]
     reinstate: bool,
-    /// See [`WorkingCopy`].
+    /// The versions that the files have been based on, oldest first. If present, the deployment fails if it
+    /// would overwrite changes made since then.
     bases: Option<Vec<String>>,
+    /// Whether to deploy despite such a conflict.
     #[serde(default)]
     force: bool,
 }
 
-#[derive(Deserialize)]
+/// The guards to place on new and changed rules.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Guards {
+struct GuardSettings {
+    /// The guard period, such as `1d`.
+    #[schema(value_type = String)]
     lasts: DurationArg,
-    /// Expected declines per million decisions for each rule, as measured by a backtest.
+    /// The expected declines per million decisions by policy and rule, as measured by a backtest.
+    #[schema(value_type = BTreeMap<String, BTreeMap<String, u32>>)]
     rules: ByRule<u32>,
 }
 
+/// Deploy a pack
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}",
+    operation_id = "deploy_pack",
+    tag = "packs",
+    params(
+        ("pack" = String, Path, description = "The pack name."),
+        ("If-Match" = Option<String>, Header, nullable = false, description = "The expected active ruleset."),
+    ),
+    request_body = PackDeployment,
+    responses(
+        (status = 200, description = "The pack is active.", body = DeployResult),
+        (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
+    ),
+)]
 async fn deploy(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(request): JsonBody<Deployment>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<PackDeployment>,
+) -> Result<(StatusCode, Json<DeployResult>), ApiError> {
     if !tollgate_rules::is_name(&name) {
         let reason = format!("invalid pack name '{name}': {}", tollgate_rules::NAME_RULE);
         return Err(ApiError::parameter("name", reason));
@@ -241,54 +374,106 @@ async fn deploy(
         deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
     }
     let receipt = deployment.deploy(&context.rules, candidate(name.clone(), request.files)?).await?;
-    deploy_response(&context, &name, &before, &receipt)
+    Ok(deploy_response(&context, &name, &before, receipt))
 }
 
-#[derive(Deserialize)]
+/// A version of a pack to validate, compare or run in shadow mode.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Candidate {
+struct PackCandidate {
+    /// The file contents by name.
     #[serde(default)]
+    #[schema(value_type = BTreeMap<String, String>)]
     files: Files,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
+    /// A note for the deployment history.
     note: Option<String>,
 }
 
-/// Compiles pack files without deploying them. Compile errors are returned with status 200.
+/// The result of compiling a pack.
+#[derive(Serialize, ToSchema)]
+struct PackCheck {
+    /// The version that the files would have.
+    ruleset: String,
+    findings: Vec<Diagnostic>,
+    /// The reads that the rules perform. Empty if the pack has errors.
+    costs: Vec<RuleCost>,
+}
+
+/// A group of rules that perform the same reads.
+#[derive(Serialize, ToSchema)]
+struct RuleCost {
+    policy: String,
+    rules: Vec<String>,
+    /// A description, such as `a scan of 30d of user.payments`.
+    reads: String,
+}
+
+/// Validate pack files without deploying them
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/check",
+    operation_id = "check_pack",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    request_body = PackCandidate,
+    responses((status = 200, description = "The findings, including any compile errors.", body = PackCheck)),
+)]
 async fn check(
     State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(request): JsonBody<Candidate>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<PackCandidate>,
+) -> Result<Json<PackCheck>, ApiError> {
     let (registry, pack) =
         (context.router.registry(), candidate(deployed_pack(&context, &name)?.name, request.files)?);
     let checked = analyze(move || {
-        let mut costs: Vec<Json> = Vec::new();
+        let mut costs = Vec::new();
         let findings = match check_pack(&registry, &pack) {
             Ok((after, warnings)) => {
                 for policy in after.policies().of_pack(&pack.name) {
                     for cost in costs::rule_costs(policy) {
-                        costs.push(
-                            json!({ "policy": policy.id.name, "rules": cost.rules, "reads": cost.text }),
-                        );
+                        costs.push(RuleCost {
+                            policy: policy.id.name.clone(),
+                            rules: cost.rules.into_iter().map(String::from).collect(),
+                            reads: cost.text,
+                        });
                     }
                 }
                 warnings
             }
             Err(findings) => findings,
         };
-        json!({ "ruleset": tollgate_rules::ruleset(&pack).to_string(), "findings": findings, "costs": costs })
+        PackCheck { ruleset: tollgate_rules::ruleset(&pack).to_string(), findings, costs }
     });
-    ok(&checked.await?)
+    Ok(Json(checked.await?))
 }
 
+/// The differences between two versions of a pack, ignoring formatting and comments.
+#[derive(Serialize, ToSchema)]
+struct PackDiff {
+    differences: Vec<Difference>,
+}
+
+/// Compare pack files with the deployed version
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/diff",
+    operation_id = "diff_pack",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    request_body = PackCandidate,
+    responses((status = 200, description = "The differences.", body = PackDiff)),
+)]
 async fn diff(
     State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(request): JsonBody<Candidate>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<PackCandidate>,
+) -> Result<Json<PackDiff>, ApiError> {
     let (before, after) = (deployed_pack(&context, &name)?, candidate(name, request.files)?);
     let differences = analyze(move || tollgate_rules::deploy::diff::between(&before, &after)).await?;
-    ok(&json!({ "differences": differences }))
+    Ok(Json(PackDiff { differences }))
 }
 
 /// Analyzes one pack at a time, on a blocking thread. An analysis is bounded but cannot be canceled, so it
@@ -303,37 +488,84 @@ async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -
     result.await.map_err(|error| ApiError::internal(error.to_string()))
 }
 
+/// The result of starting or stopping a shadow.
+#[derive(Serialize, ToSchema)]
+struct ShadowResult {
+    pack: String,
+    /// The version that runs in shadow mode, or null if the shadow was stopped.
+    ruleset: Option<String>,
+    warnings: Vec<String>,
+}
+
+/// Run rules in shadow mode alongside the active rules
+///
+/// A request without files stops the shadow.
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/shadow",
+    operation_id = "shadow_pack",
+    tag = "packs",
+    params(
+        ("pack" = String, Path, description = "The pack name."),
+        ("If-Match" = Option<String>, Header, nullable = false, description = "The expected active ruleset."),
+    ),
+    request_body = PackCandidate,
+    responses((status = 200, description = "The shadow was started or stopped.", body = ShadowResult)),
+)]
 async fn shadow(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(request): JsonBody<Candidate>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<PackCandidate>,
+) -> Result<Json<ShadowResult>, ApiError> {
     let (name, stops_shadow) = (deployed_pack(&context, &name)?.name, request.files.is_empty());
     let receipt = deploy_request(&caller, &headers, request.author, request.note)
         .shadow(&context.rules, candidate(name.clone(), request.files)?)
         .await?;
-    ok(
-        &json!({ "pack": name, "ruleset": (!stops_shadow).then(|| receipt.ruleset.to_string()), "warnings": receipt.warnings }),
-    )
+    Ok(Json(ShadowResult {
+        pack: name,
+        ruleset: (!stops_shadow).then(|| receipt.ruleset.to_string()),
+        warnings: receipt.warnings,
+    }))
 }
 
-#[derive(Deserialize)]
+/// The target of a rollback.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Rollback {
+struct RollbackRequest {
+    /// The version to activate. The default is the previous one.
     to: Option<String>,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
     author: Option<Author>,
+    /// A note for the deployment history.
     note: Option<String>,
 }
 
+/// Roll back to an earlier version
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/rollback",
+    operation_id = "roll_back_pack",
+    tag = "packs",
+    params(
+        ("pack" = String, Path, description = "The pack name."),
+        ("If-Match" = Option<String>, Header, nullable = false, description = "The expected active ruleset."),
+    ),
+    request_body = RollbackRequest,
+    responses(
+        (status = 200, description = "The earlier version is active.", body = DeployResult),
+        (status = 202, description = "The change awaits approval by a second user.", body = DeployResult),
+    ),
+)]
 async fn roll_back(
     State(context): AppState,
     Path(name): Path<String>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,
-    JsonBody(request): JsonBody<Rollback>,
-) -> Result<Response, ApiError> {
+    JsonBody(request): JsonBody<RollbackRequest>,
+) -> Result<(StatusCode, Json<DeployResult>), ApiError> {
     let registry = context.router.registry();
     let before = active_pack(&registry, &name)?;
     // A client that sends an idempotency key expects retries to be safe. Without a target ruleset or
@@ -347,15 +579,33 @@ async fn roll_back(
     let receipt = deploy_request(&caller, &headers, request.author, request.note)
         .roll_back(&context.rules, &before.name, to.transpose()?)
         .await?;
-    deploy_response(&context, &before.name, &registry, &receipt)
+    Ok(deploy_response(&context, &before.name, &registry, receipt))
 }
 
-async fn history(State(context): AppState, Path(name): Path<String>) -> Result<Response, ApiError> {
+/// A pack's deployment history and current guards.
+#[derive(Serialize, ToSchema)]
+struct PackHistory {
+    /// The latest entries, oldest first.
+    history: Vec<DeploymentEntry>,
+    guards: Vec<RuleGuard>,
+}
+
+/// Get the deployment history
+#[utoipa::path(
+    get,
+    path = "/api/v1/packs/{pack}/history",
+    operation_id = "get_pack_history",
+    tag = "packs",
+    params(("pack" = String, Path, description = "The pack name.")),
+    responses((status = 200, description = "The history.", body = PackHistory)),
+)]
+async fn history(State(context): AppState, Path(name): Path<String>) -> Result<Json<PackHistory>, ApiError> {
     let pack = deployed_pack(&context, &name)?;
     let lines = system::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
-    ok(
-        &json!({ "history": lines.iter().map(|line| line.to_json()).collect::<Json>(), "guards": guards_of(&pack) }),
-    )
+    Ok(Json(PackHistory {
+        history: lines.iter().map(Deployment::describe).collect(),
+        guards: guards_of(&pack),
+    }))
 }
 
 impl From<SchemaRejection> for ApiError {

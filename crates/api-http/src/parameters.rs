@@ -12,11 +12,14 @@ use std::fmt;
 use tollgate_procedures::{Procedure, json, parameter::Parameter};
 use tollgate_rules::{Policy, formats::tokens};
 use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, value::Value};
+use utoipa::ToSchema;
 
 /// The body of a call.
-#[derive(Deserialize, Default)]
+#[derive(Deserialize, Default, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Body<'a> {
+pub(crate) struct ProcedureCall<'a> {
+    /// An array in declaration order, or an object keyed by name.
+    #[schema(value_type = Option<serde_json::Value>)]
     #[serde(borrow, default)]
     parameters: Option<&'a RawValue>,
 }
@@ -39,7 +42,7 @@ impl<'a> RawParameters<'a> {
                 "request body must be a JSON object with a \"parameters\" field",
             ));
         }
-        let body: Body<'a> = serde_json::from_slice(body).map_err(malformed)?;
+        let body: ProcedureCall<'a> = serde_json::from_slice(body).map_err(malformed)?;
         RawParameters::from_json(body.parameters.map_or("[]", RawValue::get))
     }
 

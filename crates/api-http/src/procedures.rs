@@ -1,15 +1,17 @@
 //! `POST /api/v1/procedures/{name}`: calls a procedure.
 
 use crate::{
-    HttpContext, body, budget,
+    HttpContext,
+    arguments::QueryParams,
+    body, budget,
     call::{self, to_json},
     error::ApiError,
-    parameters::RawParameters,
-    results::Success,
+    parameters::{ProcedureCall, RawParameters},
+    results::ProcedureResult,
 };
 use axum::{
     body::Body,
-    extract::{Extension, Path, Query, State},
+    extract::{Extension, Path, State},
     http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
@@ -17,26 +19,37 @@ use serde::Deserialize;
 use std::sync::Arc;
 use tollgate_config::limits;
 use tollgate_node::{calls::single::SingleCall, security::Caller};
+use utoipa::IntoParams;
 
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 pub(crate) const IDEMPOTENT_REPLAYED: &str = "idempotent-replayed";
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct Destination {
     /// The target partition of a directed procedure.
     partition: Option<i32>,
 }
 
+/// Call a stored procedure by name
+#[utoipa::path(
+    post, path = "/api/v1/procedures/{name}", operation_id = "call_procedure", tag = "procedures",
+    params(
+        ("name" = String, Path, description = "The name of the procedure"),
+        ("Idempotency-Key" = Option<String>, Header, nullable = false, description = "Makes retries safe"),
+        Destination,
+    ),
+    request_body = ProcedureCall<'_>,
+    responses((status = 200, description = "The result tables", body = ProcedureResult<'_>))
+)]
 pub(crate) async fn call(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
-    destination: Result<Query<Destination>, axum::extract::rejection::QueryRejection>,
+    QueryParams(destination): QueryParams<Destination>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Response, ApiError> {
-    let Query(destination) = destination.map_err(|rejection| ApiError::malformed(rejection.body_text()))?;
     let procedure = context.router.admit(&name)?;
     caller.check_call(&context.router.registry(), procedure)?;
     let identity = identity(&headers)?;
@@ -55,7 +68,7 @@ pub(crate) async fn call(
     let destination = destination.partition;
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
     let is_replayed = reply.is_replayed;
-    let json = reply.encode_with(|reply| to_json(&Success(&reply.success()?))).await?;
+    let json = reply.encode_with(|reply| to_json(&ProcedureResult::new(&reply.success()?))).await?;
     let mut response = json_response(StatusCode::OK, json)?;
     if is_replayed {
         response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));

@@ -15,30 +15,37 @@ use tollgate_schema::{
     },
     mask::Mask,
 };
+use utoipa::ToSchema;
 
-/// A successful response, serialized as `{"status":"ok","results":[…]}`.
-pub(crate) struct Success<'a>(pub(crate) &'a Response<'a>);
+/// The result of a successful procedure call.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ProcedureResult<'a> {
+    /// Always `ok`.
+    status: &'static str,
+    /// The status code that the procedure set, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    app_status: Option<i8>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    app_status_text: Option<&'a str>,
+    #[schema(value_type = Vec<ResultTable<'a>>)]
+    results: ByTable<'a, ResultTable<'a>>,
+}
 
-impl Serialize for Success<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let response = self.0;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("status", "ok")?;
-        if response.app_status != APP_STATUS_NOT_SET {
-            map.serialize_entry("app_status", &response.app_status)?;
+impl<'a> ProcedureResult<'a> {
+    pub(crate) fn new(response: &Response<'a>) -> ProcedureResult<'a> {
+        ProcedureResult {
+            status: "ok",
+            app_status: Some(response.app_status).filter(|status| *status != APP_STATUS_NOT_SET),
+            app_status_text: response.app_status_text,
+            results: ByTable(response.tables, ResultTable::new),
         }
-        if let Some(text) = response.app_status_text {
-            map.serialize_entry("app_status_text", text)?;
-        }
-        map.serialize_entry("results", &ByTable(response.tables, Table))?;
-        map.end()
     }
 }
 
-/// A JSON array of tables, each serialized through the wrapper that `F` returns.
-pub(crate) struct ByTable<'a, F>(pub(crate) Tables<'a>, pub(crate) F);
+/// A JSON array of tables, each of which is converted to `T` as it is serialized.
+pub(crate) struct ByTable<'a, T>(pub(crate) Tables<'a>, pub(crate) fn(TableReader<'a>) -> T);
 
-impl<'a, T: Serialize, F: Fn(TableReader<'a>) -> T> Serialize for ByTable<'a, F> {
+impl<T: Serialize> Serialize for ByTable<'_, T> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut list = serializer.serialize_seq(Some(usize::from(self.0.count)))?;
         for table in self.0.iter() {
@@ -48,23 +55,27 @@ impl<'a, T: Serialize, F: Fn(TableReader<'a>) -> T> Serialize for ByTable<'a, F>
     }
 }
 
-/// A table, serialized as `{"columns":[{"name","type"}],"rows":[[…]]}`.
-struct Table<'a>(TableReader<'a>);
+/// The columns and rows of a result.
+#[derive(Serialize, ToSchema)]
+pub(crate) struct ResultTable<'a> {
+    columns: Vec<ResultColumn<'a>>,
+    /// Each row has one value per column.
+    #[schema(value_type = Vec<Vec<serde_json::Value>>)]
+    rows: RowArrays<'a>,
+}
 
-impl Serialize for Table<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Column<'a> {
-            name: &'a str,
-            #[serde(rename = "type")]
-            type_name: &'static str,
-        }
-        let columns = self.0.columns().map(|(name, code)| Column { name, type_name: code::name(code) });
-        let columns: Vec<_> = columns.collect();
-        let mut map = serializer.serialize_map(Some(2))?;
-        map.serialize_entry("columns", &columns)?;
-        map.serialize_entry("rows", &RowArrays(self.0))?;
-        map.end()
+#[derive(Serialize, ToSchema)]
+struct ResultColumn<'a> {
+    name: &'a str,
+    /// The SQL type, such as `BIGINT`.
+    #[serde(rename = "type")]
+    type_name: &'static str,
+}
+
+impl<'a> ResultTable<'a> {
+    fn new(table: TableReader<'a>) -> ResultTable<'a> {
+        let columns = table.columns().map(|(name, code)| ResultColumn { name, type_name: code::name(code) });
+        ResultTable { columns: columns.collect(), rows: RowArrays(table) }
     }
 }
 
@@ -207,12 +218,12 @@ mod tests {
             {"name":"AT","type":"TIMESTAMP"},{"name":"RATIO","type":"FLOAT"}],
             "rows":[[9223372036854775807,"0.000000000001","a\"é","00FF",-1,0.5],[null,null,null,null,null,null]]}]}"#;
         assert_eq!(
-            serde_json::to_string(&Success(&response)).unwrap(),
+            serde_json::to_string(&ProcedureResult::new(&response)).unwrap(),
             expected.replace("\n            ", "")
         );
         let response = Response { app_status: 3, ..Response::success(1, Tables::default()) };
         assert_eq!(
-            serde_json::to_string(&Success(&response)).unwrap(),
+            serde_json::to_string(&ProcedureResult::new(&response)).unwrap(),
             r#"{"status":"ok","app_status":3,"results":[]}"#
         );
     }
@@ -237,8 +248,8 @@ mod tests {
             let length = (cut_table.len() as i32 - 4).to_be_bytes();
             cut_table[..4].copy_from_slice(&length);
             let tables = Tables { count: 1, bytes: &cut_table };
-            assert!(serde_json::to_string(&ByTable(tables, Table)).is_err(), "cut at {cut}");
+            assert!(serde_json::to_string(&ByTable(tables, ResultTable::new)).is_err(), "cut at {cut}");
         }
-        let _ = serde_json::to_string(&ByTable(tables, Table));
+        let _ = serde_json::to_string(&ByTable(tables, ResultTable::new));
     }
 }

@@ -16,6 +16,36 @@ use tollgate_services::schema_registry::{Request, core::CONTENT_TYPE};
 /// The registry's path prefixes.
 const ROOTS: [&str; 6] = ["/subjects", "/schemas", "/config", "/mode", "/compatibility", "/contexts"];
 
+/// The query parameters that Confluent's clients send, including those for features that Tollgate lacks.
+pub(crate) const PARAMETERS: &[&str] = &[
+    "aliases",
+    "contextPrefix",
+    "defaultToGlobal",
+    "deleted",
+    "deletedOnly",
+    "deleted_only",
+    "fetchMaxId",
+    "force",
+    "format",
+    "latestOnly",
+    "lifecycle",
+    "limit",
+    "normalize",
+    "offset",
+    "permanent",
+    "recursive",
+    "referenceFormat",
+    "reference_format",
+    "resourceType",
+    "ruleType",
+    "subject",
+    "subjectPrefix",
+    "verbose",
+];
+
+/// Further query parameters, which can be repeated.
+pub(crate) const LIST_PARAMETERS: &[&str] = &["associationType", "findTags", "key", "value"];
+
 pub(crate) fn routes() -> Router<Arc<HttpContext>> {
     let handler = || -> MethodRouter<Arc<HttpContext>> { any(handle) };
     ROOTS.iter().fold(Router::new(), |router, root| {

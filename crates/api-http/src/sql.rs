@@ -5,18 +5,18 @@
 
 use crate::{
     HttpContext,
-    arguments::{JsonBody, QueryParams},
+    arguments::{Binary, JsonBody, QueryParams},
     budget::{self, ResponseBuffer},
     error::ApiError,
     max_age::{AGE_HEADER, MaxAge},
     procedures::identity,
+    results::ResultTable,
 };
 use axum::{
-    Extension, Router,
+    Extension,
     extract::State,
     http::{HeaderMap, StatusCode, header},
     response::{IntoResponse, Response},
-    routing::post,
 };
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -32,38 +32,41 @@ use tollgate_node::{
 use tollgate_schema::value::Decimal;
 use tollgate_services::sql::{self, Cancellation, Reason, Request, StatementError, StatementResult};
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
+use utoipa::{IntoParams, ToSchema};
 
 /// Results with at least this many rows are encoded on a low-priority thread.
 const MANY_ROWS: usize = 10_000;
 
-pub(crate) fn routes(context: &Arc<HttpContext>) -> Router {
-    Router::new().route("/api/v1/sql", post(handle)).with_state(context.clone())
-}
-
-/// The body of a request.
-#[derive(Deserialize)]
+/// SQL statements and their options.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[schema(as = SqlRequest)]
 pub(crate) struct Statements {
+    /// One or more statements, separated by `;`.
     sql: String,
+    /// The values of the placeholders `?` or `$1`, `$2` and so on.
+    #[schema(value_type = Vec<serde_json::Value>)]
     #[serde(default)]
     parameters: Vec<Json>,
+    /// Whether to reject the request unless every statement is a query.
     #[serde(default)]
     pub(crate) read_only: bool,
     /// Whether a query may reuse the read snapshot of another query.
     #[serde(default)]
     pub(crate) allow_stale: bool,
+    /// The time limit for each attempt to run a query.
     timeout_ms: Option<u64>,
-    conventions: Option<ConventionsName>,
+    conventions: Option<SqlConventions>,
 }
 
-#[derive(Deserialize)]
+#[derive(Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum ConventionsName {
+enum SqlConventions {
     VoltDb,
     PostgreSql,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 enum ResponseFormat {
     Json,
@@ -72,14 +75,16 @@ enum ResponseFormat {
     Parquet,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct FormatChoice {
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct FormatChoice {
+    /// Overrides the `Accept` header.
+    #[param(inline)]
     format: Option<ResponseFormat>,
 }
 
 /// The media types, indexed by `ResponseFormat`.
-pub(crate) const MEDIA_TYPES: [&str; 4] =
+const MEDIA_TYPES: [&str; 4] =
     ["application/json", "text/csv", "application/vnd.apache.arrow.stream", "application/vnd.apache.parquet"];
 
 impl ResponseFormat {
@@ -109,7 +114,24 @@ impl ResponseFormat {
     }
 }
 
-async fn handle(
+/// Run SQL and return JSON, CSV, Arrow or Parquet
+#[utoipa::path(
+    post, path = "/api/v1/sql", operation_id = "run_sql", tag = "sql",
+    params(FormatChoice, MaxAge),
+    request_body = Statements,
+    responses((
+        status = 200,
+        description = "The result of each statement (JSON), or of the last statement (other formats)",
+        headers(("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds")),
+        content(
+            (SqlResponse<'_> = "application/json"),
+            (String = "text/csv"),
+            (inline(Binary) = "application/vnd.apache.arrow.stream"),
+            (inline(Binary) = "application/vnd.apache.parquet"),
+        )
+    ))
+)]
+pub(crate) async fn handle(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(FormatChoice { format }): QueryParams<FormatChoice>,
@@ -187,8 +209,8 @@ pub(crate) async fn run(
     let request = Request {
         values: parameters.iter().enumerate().map(value).collect::<Result<_, _>>()?,
         conventions: match conventions {
-            Some(ConventionsName::VoltDb) => Conventions::VoltDb,
-            Some(ConventionsName::PostgreSql) | None => Conventions::PostgreSql,
+            Some(SqlConventions::VoltDb) => Conventions::VoltDb,
+            Some(SqlConventions::PostgreSql) | None => Conventions::PostgreSql,
         },
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
@@ -220,19 +242,33 @@ fn datum_of(json: &Json) -> Option<Datum> {
     })
 }
 
-#[derive(Serialize)]
-struct JsonResponse<'a> {
+#[derive(Serialize, ToSchema)]
+struct SqlResponse<'a> {
+    /// Always `ok`.
     status: &'static str,
+    /// The age of the data when the query started.
     age_ms: u64,
-    results: Vec<JsonStatement<'a>>,
+    /// One result per statement.
+    results: Vec<SqlResult<'a>>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 #[serde(untagged)]
-enum JsonStatement<'a> {
+enum SqlResult<'a> {
+    #[schema(value_type = ResultTable<'a>)]
     Rows(JsonResult<'a>),
-    Change { changed_rows: u64 },
-    SchemaChange { changed_schema: bool },
+    Change(SqlRowChange),
+    SchemaChange(SqlSchemaChange),
+}
+
+#[derive(Serialize, ToSchema)]
+struct SqlRowChange {
+    changed_rows: u64,
+}
+
+#[derive(Serialize, ToSchema)]
+struct SqlSchemaChange {
+    changed_schema: bool,
 }
 
 /// Encodes the results. JSON includes every statement. The other formats hold a single table, so they include
@@ -257,15 +293,16 @@ fn encode(
         ResponseFormat::Json => {
             let results = statement_results.iter().map(|result| match result {
                 StatementResult::Rows { rows, .. } => {
-                    JsonStatement::Rows(JsonResult(rows, TimeFormat::Microseconds))
+                    SqlResult::Rows(JsonResult(rows, TimeFormat::Microseconds))
                 }
-                StatementResult::Change { rows, .. } => JsonStatement::Change { changed_rows: *rows },
-                StatementResult::SchemaChange => JsonStatement::SchemaChange { changed_schema: true },
+                StatementResult::Change { rows, .. } => {
+                    SqlResult::Change(SqlRowChange { changed_rows: *rows })
+                }
+                StatementResult::SchemaChange => {
+                    SqlResult::SchemaChange(SqlSchemaChange { changed_schema: true })
+                }
             });
-            Ok(serde_json::to_writer(
-                out,
-                &JsonResponse { status: "ok", age_ms, results: results.collect() },
-            )?)
+            Ok(serde_json::to_writer(out, &SqlResponse { status: "ok", age_ms, results: results.collect() })?)
         }
         ResponseFormat::Csv => csv(last, out),
         ResponseFormat::Arrow => columnar(ColumnarFormat::Arrow, out),

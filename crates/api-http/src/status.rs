@@ -6,27 +6,37 @@ use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
 use tollgate_node::ports::listeners::Addresses;
 use tollgate_services::status::node_status::NodeStatus;
+use utoipa::ToSchema;
 
-#[derive(Serialize)]
-pub(crate) struct Status {
+#[derive(Serialize, ToSchema)]
+pub(crate) struct StatusReport {
     #[serde(flatten)]
     node: NodeStatus,
-    listen: Listen,
+    listen: ListenAddresses,
     /// Writes are rejected while free disk space is below this threshold.
     disk_free_bytes_min: u64,
 }
 
-#[derive(Serialize)]
-struct Listen {
+#[derive(Serialize, ToSchema)]
+struct ListenAddresses {
+    #[schema(value_type = String)]
     volt: SocketAddr,
+    #[schema(value_type = String)]
     http: SocketAddr,
+    #[schema(value_type = String)]
     kafka: SocketAddr,
+    #[schema(value_type = String)]
     postgres: SocketAddr,
 }
 
-pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> Json<Status> {
+/// Get the detailed status of this node
+#[utoipa::path(
+    get, path = "/api/v1/status", operation_id = "get_status", tag = "monitoring",
+    responses((status = 200, description = "The status", body = StatusReport))
+)]
+pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
     let Addresses { volt, http, kafka, postgres } = context.identity.addresses;
-    let listen = Listen { volt, http, kafka, postgres };
+    let listen = ListenAddresses { volt, http, kafka, postgres };
     let disk_free_bytes_min = context.config.limits.disk_free_bytes;
-    Json(Status { node: NodeStatus::gather(&context.status), listen, disk_free_bytes_min })
+    Json(StatusReport { node: NodeStatus::gather(&context.status), listen, disk_free_bytes_min })
 }

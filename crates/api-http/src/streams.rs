@@ -38,18 +38,30 @@ use tollgate_schema::{
     mask::Mask,
     suggest::did_you_mean,
 };
+use utoipa::{IntoParams, ToSchema};
 
 const LIMIT_DEFAULT: usize = 100;
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
 pub(crate) struct PageStart {
+    /// Required if there is more than one partition.
     partition: Option<u16>,
+    /// The offset of the first row. The default is the oldest retained row.
     offset: Option<u64>,
+    /// The maximum number of rows. The default is 100.
     limit: Option<usize>,
 }
 
-/// Returns a page of rows from one partition of a stream.
+/// Get a page of rows from one partition of a stream
+#[utoipa::path(
+    get, path = "/api/v1/streams/{name}", operation_id = "read_stream", tag = "streams",
+    params(("name" = String, Path, description = "The name of the stream"), PageStart, MaxAge),
+    responses((
+        status = 200, description = "Committed rows", body = Page<'_>,
+        headers(("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds"))
+    ))
+)]
 pub(crate) async fn read(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
@@ -147,7 +159,8 @@ async fn call_builtin(
     Ok(call::run(context, SingleCall { procedure, parameters, destination, identity: None }).await?)
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
+#[schema(as = StreamPage)]
 struct Page<'a> {
     stream: &'a str,
     partition: u16,
@@ -157,6 +170,7 @@ struct Page<'a> {
     next_offset: i64,
     /// The offset of the next row appended to the stream.
     end_offset: i64,
+    #[schema(value_type = Vec<StreamRow<'a>>)]
     rows: Rows<'a>,
 }
 
@@ -182,17 +196,20 @@ fn malformed(error: CodecError) -> ApiError {
     ApiError::internal(error.to_string())
 }
 
+#[derive(Serialize, ToSchema)]
+struct StreamRow<'a> {
+    offset: i64,
+    timestamp_us: i64,
+    /// The values by column name.
+    #[schema(value_type = std::collections::BTreeMap<String, serde_json::Value>)]
+    values: Named<'a>,
+}
+
 /// Stream rows, serialized as `[{"offset","timestamp_us","values":{…}}]`.
 struct Rows<'a>(TableReader<'a>, Option<&'a Mask>);
 
 impl Serialize for Rows<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Row<'a> {
-            offset: i64,
-            timestamp_us: i64,
-            values: Named<'a>,
-        }
         let names: Vec<&str> = self.0.columns().map(|(name, _)| name).skip(2).collect();
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
@@ -201,7 +218,7 @@ impl Serialize for Rows<'_> {
             let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
                 return Err(S::Error::custom("stream row is missing its offset or timestamp"));
             };
-            list.serialize_element(&Row {
+            list.serialize_element(&StreamRow {
                 offset,
                 timestamp_us,
                 values: Named { names: &names, cells, mask: self.1 },
@@ -218,12 +235,12 @@ fn next_integer(cells: &mut RowReader<'_>) -> Option<i64> {
     }
 }
 
-#[derive(Serialize)]
-struct List<'a> {
+#[derive(Serialize, ToSchema)]
+struct StreamList<'a> {
     streams: Vec<StreamInfo<'a>>,
 }
 
-#[derive(Serialize)]
+#[derive(Serialize, ToSchema)]
 struct StreamInfo<'a> {
     name: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -232,25 +249,29 @@ struct StreamInfo<'a> {
     key: Vec<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     topic: Option<&'a str>,
-    columns: Vec<ColumnInfo<'a>>,
-    partitions: Vec<Bounds>,
+    columns: Vec<StreamColumn<'a>>,
+    partitions: Vec<StreamOffsets>,
 }
 
-#[derive(Serialize)]
-struct ColumnInfo<'a> {
+#[derive(Serialize, ToSchema)]
+struct StreamColumn<'a> {
     name: &'a str,
     #[serde(rename = "type")]
     column_type: String,
 }
 
-#[derive(Serialize)]
-struct Bounds {
+#[derive(Serialize, ToSchema)]
+struct StreamOffsets {
     partition: u16,
     first_offset: i64,
     next_offset: i64,
 }
 
-/// Lists the streams that the caller may see, with their offset ranges.
+/// List the streams that the caller may see, with their offset ranges
+#[utoipa::path(
+    get, path = "/api/v1/streams", operation_id = "list_streams", tag = "streams",
+    responses((status = 200, description = "The streams", body = StreamList<'_>))
+)]
 pub(crate) async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
@@ -265,11 +286,11 @@ pub(crate) async fn list(
         for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {
             let StreamBounds { stream, first_offset, next_offset } = bounds;
             if let Some(stream_info) = streams.iter_mut().find(|stream_info| stream_info.name == stream) {
-                stream_info.partitions.push(Bounds { partition, first_offset, next_offset });
+                stream_info.partitions.push(StreamOffsets { partition, first_offset, next_offset });
             }
         }
     }
-    json_response(StatusCode::OK, to_json(&List { streams })?)
+    json_response(StatusCode::OK, to_json(&StreamList { streams })?)
 }
 
 fn stream_info(def: &TableDef) -> StreamInfo<'_> {
@@ -280,7 +301,7 @@ fn stream_info(def: &TableDef) -> StreamInfo<'_> {
     };
     let columns = def.visible().iter();
     let columns =
-        columns.map(|c| ColumnInfo { name: &c.name, column_type: c.column_type.to_string() }).collect();
+        columns.map(|c| StreamColumn { name: &c.name, column_type: c.column_type.to_string() }).collect();
     let partition_column = def.partition_column.as_ref().map(name_of);
     StreamInfo { name: &def.name, partition_column, key, topic, columns, partitions: Vec::new() }
 }

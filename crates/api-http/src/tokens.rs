@@ -1,26 +1,46 @@
 //! `POST /api/v1/tokens`: tokenizes card or phone numbers for use in lists and queries. The numbers are sent
 //! in the body, because proxies log URLs.
 
-use crate::{HttpContext, body, call::to_json, error::ApiError, procedures::json_response};
-use axum::{body::Body, extract::State, http::StatusCode, response::Response};
-use serde::Deserialize;
-use serde_json::json;
+use crate::{HttpContext, arguments::Json, body, error::ApiError};
+use axum::{body::Body, extract::State};
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_config::limits::TOKEN_NUMBERS_MAX;
 use tollgate_rules::formats::tokens::{INVALID_NUMBER, NO_KEY};
+use utoipa::ToSchema;
+use utoipa_axum::{router::OpenApiRouter, routes};
 
-#[derive(Deserialize)]
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new().routes(routes!(tokenize))
+}
+
+/// The numbers to tokenize.
+#[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct Numbers {
+struct TokenizeRequest {
+    /// Card or phone numbers.
     numbers: Vec<String>,
 }
 
-pub(crate) async fn tokenize(
-    State(context): State<Arc<HttpContext>>,
-    body: Body,
-) -> Result<Response, ApiError> {
+/// The result of tokenization.
+#[derive(Serialize, ToSchema)]
+struct TokenList {
+    /// One token for each number, in request order.
+    tokens: Vec<String>,
+}
+
+/// Tokenize card or phone numbers
+#[utoipa::path(
+    post,
+    path = "/api/v1/tokens",
+    operation_id = "tokenize",
+    tag = "tokens",
+    request_body = TokenizeRequest,
+    responses((status = 200, description = "The tokens.", body = TokenList)),
+)]
+async fn tokenize(State(context): State<Arc<HttpContext>>, body: Body) -> Result<Json<TokenList>, ApiError> {
     // Discard the parser's error message, which could contain a card number.
-    let Numbers { numbers } = serde_json::from_slice(&body::read(body).await?).map_err(|_| {
+    let TokenizeRequest { numbers } = serde_json::from_slice(&body::read(body).await?).map_err(|_| {
         ApiError::malformed(r#"request body must be {"numbers": ["…"]}, with each number in quotes"#)
     })?;
     let key = context.router.token_key().ok_or_else(|| ApiError::not_found(NO_KEY))?;
@@ -34,5 +54,5 @@ pub(crate) async fn tokenize(
         key.token(number).ok_or_else(|| ApiError::parameter(&format!("numbers[{position}]"), INVALID_NUMBER))
     });
     let tokens = tokens.collect::<Result<Vec<_>, _>>()?;
-    json_response(StatusCode::OK, to_json(&json!({ "tokens": tokens }))?)
+    Ok(Json(TokenList { tokens }))
 }

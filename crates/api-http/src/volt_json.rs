@@ -14,14 +14,12 @@ use crate::{
     sql::cancel_on_disconnect,
 };
 use axum::{
-    body::Body,
-    extract::{Extension, RawQuery, State},
-    http::{HeaderValue, StatusCode, header},
+    extract::{Extension, Request, State},
+    http::{HeaderValue, Method, StatusCode, header},
     response::Response,
-    routing::{MethodRouter, get},
 };
 use bytes::Bytes;
-use serde::{Serialize, Serializer, ser::SerializeMap};
+use serde::{Deserialize, Serialize, Serializer, de::value::MapDeserializer, ser::SerializeMap};
 use std::{net::SocketAddr, sync::Arc};
 use tollgate_node::{
     calls::{
@@ -38,10 +36,12 @@ use tollgate_schema::codec::{
     status::Status,
 };
 use tollgate_services::sql::{Cancellation, system_procedures::SystemProcedures};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// The JSON layout of result tables.
 #[derive(Clone, Copy)]
-pub(crate) enum Form {
+enum Form {
     /// API 1.0: a schema, followed by rows as arrays.
     Arrays,
     /// API 2.0: rows as objects.
@@ -56,13 +56,68 @@ pub(crate) struct VoltJson {
     pub(crate) system: Arc<dyn SystemProcedures>,
 }
 
-pub(crate) fn routes(form: Form) -> MethodRouter<Arc<VoltJson>> {
-    let handler = |may_write| {
-        move |State(api): State<Arc<VoltJson>>, Extension(caller), RawQuery(query): RawQuery, body: Body| async move {
-            handle(&api, caller, form, may_write, query.as_deref().unwrap_or(""), body).await
-        }
-    };
-    get(handler(false)).post(handler(true))
+type HttpResult = Result<Response, ApiError>;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<VoltJson>> {
+    OpenApiRouter::new().routes(routes!(query_v1, call_v1)).routes(routes!(query_v2, call_v2))
+}
+
+/// Call a read-only procedure through the VoltDB JSON API, and return rows as arrays
+#[utoipa::path(
+    get, path = "/api/1.0/", operation_id = "volt_query_v1", tag = "voltdb",
+    params(VoltCall),
+    responses(
+        (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
+        (status = "4XX", description = "The call was rejected", body = VoltResult<'_>),
+        (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
+    )
+)]
+async fn query_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+    handle(&api, caller.0, Form::Arrays, request).await
+}
+
+/// Call a procedure through the VoltDB JSON API, and return rows as arrays
+#[utoipa::path(
+    post, path = "/api/1.0/", operation_id = "volt_call_v1", tag = "voltdb",
+    params(VoltCall),
+    request_body(content = VoltCall, content_type = "application/x-www-form-urlencoded"),
+    responses(
+        (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
+        (status = "4XX", description = "The call was rejected", body = VoltResult<'_>),
+        (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
+    )
+)]
+async fn call_v1(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+    handle(&api, caller.0, Form::Arrays, request).await
+}
+
+/// Call a read-only procedure through the VoltDB JSON API, and return rows as objects
+#[utoipa::path(
+    get, path = "/api/2.0/", operation_id = "volt_query_v2", tag = "voltdb",
+    params(VoltCall),
+    responses(
+        (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
+        (status = "4XX", description = "The call was rejected", body = VoltResult<'_>),
+        (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
+    )
+)]
+async fn query_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+    handle(&api, caller.0, Form::Objects, request).await
+}
+
+/// Call a procedure through the VoltDB JSON API, and return rows as objects
+#[utoipa::path(
+    post, path = "/api/2.0/", operation_id = "volt_call_v2", tag = "voltdb",
+    params(VoltCall),
+    request_body(content = VoltCall, content_type = "application/x-www-form-urlencoded"),
+    responses(
+        (status = 200, description = "The result, or the failure of the procedure", body = VoltResult<'_>),
+        (status = "4XX", description = "The call was rejected", body = VoltResult<'_>),
+        (status = 401, description = "The credentials are missing or invalid", body = VoltResult<'_>),
+    )
+)]
+async fn call_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
+    handle(&api, caller.0, Form::Objects, request).await
 }
 
 /// Returns whether a path belongs to the VoltDB JSON API.
@@ -70,9 +125,32 @@ pub(crate) fn is_api_path(path: &str) -> bool {
     matches!(path, "/api/1.0/" | "/api/2.0/")
 }
 
-/// The form fields of a call. `Priority` and `Querytimeout` are validated but ignored, because they only
-/// matter for long-running procedures.
-#[derive(Default)]
+/// The fields of a call, each of which can be in the query string or in the form.
+#[derive(Deserialize, IntoParams, ToSchema)]
+#[into_params(parameter_in = Query)]
+#[serde(rename_all = "PascalCase")]
+struct VoltCall {
+    /// The name of a stored procedure or system procedure. Required.
+    procedure: Option<String>,
+    /// The arguments, as a JSON array.
+    parameters: Option<String>,
+    user: Option<String>,
+    password: Option<String>,
+    /// The SHA-1 or SHA-256 hash of the password, in hexadecimal.
+    hashedpassword: Option<String>,
+    /// The name of a JSONP callback.
+    #[serde(rename = "jsonp")]
+    jsonp: Option<String>,
+    /// Validated, but otherwise ignored.
+    querytimeout: Option<String>,
+    /// Validated, but otherwise ignored.
+    priority: Option<String>,
+    /// Ignored.
+    #[serde(rename = "admin")]
+    _admin: Option<String>,
+}
+
+/// The validated fields of a call.
 struct Fields {
     procedure: String,
     parameters: String,
@@ -81,14 +159,9 @@ struct Fields {
     password: Option<PasswordHash>,
 }
 
-async fn handle(
-    api: &Arc<VoltJson>,
-    caller: Caller,
-    form: Form,
-    may_write: bool,
-    query: &str,
-    body: Body,
-) -> Result<Response, ApiError> {
+async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Request) -> HttpResult {
+    let (head, body) = request.into_parts();
+    let (may_write, query) = (head.method == Method::POST, head.uri.query().unwrap_or_default());
     let body = body::read(body).await?;
     let admitted = async {
         let fields = fields(query.as_bytes(), &body)?;
@@ -209,41 +282,37 @@ async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result
 /// Parses the form fields from the query string and the body. An error includes its HTTP status.
 fn fields(query: &[u8], body: &[u8]) -> Result<Fields, (StatusCode, String)> {
     let bad = |text: &str| Err((StatusCode::BAD_REQUEST, text.to_string()));
-    let mut fields = Fields::default();
-    for (name, value) in form_urlencoded::parse(query).chain(form_urlencoded::parse(body)) {
-        match &*name {
-            "Procedure" => fields.procedure = value.into_owned(),
-            "Parameters" => fields.parameters = value.into_owned(),
-            "jsonp" if value.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'$') => {
-                fields.callback = Some(value.into_owned()).filter(|name| !name.is_empty());
-            }
-            "jsonp" => return bad("Invalid jsonp callback function name"),
-            "User" => fields.user = Some(value.into_owned()),
-            "Password" => fields.password = Some(PasswordHash::of(&value)),
-            "Hashedpassword" => {
-                fields.password = hashed_password(&value);
-                if fields.password.is_none() {
-                    let text = "Hashedpassword must be 40 or 64 hexadecimal digits";
-                    return Err((StatusCode::UNAUTHORIZED, text.to_string()));
-                }
-            }
-            "Querytimeout" if !value.parse::<i32>().is_ok_and(|ms| ms >= 1) => {
-                return bad("Querytimeout must be a number of milliseconds, at least 1");
-            }
-            "Priority" if !value.parse::<i32>().is_ok_and(|p| (1..=8).contains(&p)) => {
-                return bad("Priority must be a number from 1 to 8");
-            }
-            // Ignore unknown fields, for compatibility with other clients and versions.
-            _ => {}
-        }
+    let pairs = form_urlencoded::parse(query).chain(form_urlencoded::parse(body));
+    let pairs = pairs.map(|(name, value)| (name, serde_json::Value::from(value)));
+    let call = match VoltCall::deserialize(MapDeserializer::<_, serde_json::Error>::new(pairs)) {
+        Ok(call) => call,
+        Err(error) => return bad(&error.to_string()),
+    };
+    let callback = call.jsonp.filter(|name| !name.is_empty());
+    if !callback
+        .iter()
+        .flat_map(|name| name.bytes())
+        .all(|b| b.is_ascii_alphanumeric() || b == b'_' || b == b'$')
+    {
+        return bad("Invalid jsonp callback function name");
     }
-    if fields.procedure.is_empty() {
+    let invalid_hash =
+        || (StatusCode::UNAUTHORIZED, "Hashedpassword must be 40 or 64 hexadecimal digits".to_string());
+    let password = match call.hashedpassword {
+        Some(digits) => Some(hashed_password(&digits).ok_or_else(invalid_hash)?),
+        None => call.password.as_deref().map(PasswordHash::of),
+    };
+    if call.querytimeout.is_some_and(|text| !matches!(text.parse::<i32>(), Ok(1..))) {
+        return bad("Querytimeout must be a number of milliseconds, at least 1");
+    }
+    if call.priority.is_some_and(|text| !matches!(text.parse::<i32>(), Ok(1..=8))) {
+        return bad("Priority must be a number from 1 to 8");
+    }
+    let Some(procedure) = call.procedure.filter(|name| !name.is_empty()) else {
         return bad("Procedure parameter is missing");
-    }
-    if fields.parameters.is_empty() {
-        fields.parameters = "[]".to_string();
-    }
-    Ok(fields)
+    };
+    let parameters = call.parameters.filter(|text| !text.is_empty()).unwrap_or_else(|| "[]".to_string());
+    Ok(Fields { procedure, parameters, callback, user: call.user, password })
 }
 
 fn hashed_password(digits: &str) -> Option<PasswordHash> {
@@ -256,7 +325,16 @@ fn hashed_password(digits: &str) -> Option<PasswordHash> {
 }
 
 fn json(form: Form, response: &VoltResponse<'_>) -> Result<Vec<u8>, ApiError> {
-    to_json(&JsonResponse { response, form })
+    to_json(&VoltResult {
+        status: response.status.code(),
+        appstatus: response.app_status,
+        statusstring: response.status_text,
+        appstatusstring: response.app_status_text,
+        results: match form {
+            Form::Arrays => VoltTables::Arrays(ByTable(response.tables, VoltTable::new)),
+            Form::Objects => VoltTables::Objects(Numbered(response.tables)),
+        },
+    })
 }
 
 fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<Response, ApiError> {
@@ -269,45 +347,48 @@ fn respond(status: StatusCode, callback: Option<&str>, json: Vec<u8>) -> Result<
 }
 
 /// A response in VoltDB's JSON format.
-struct JsonResponse<'a> {
-    response: &'a VoltResponse<'a>,
-    form: Form,
+#[derive(Serialize, ToSchema)]
+struct VoltResult<'a> {
+    /// 1 on success, and negative on failure.
+    status: i8,
+    appstatus: i8,
+    statusstring: Option<&'a str>,
+    appstatusstring: Option<&'a str>,
+    results: VoltTables<'a>,
 }
 
-impl Serialize for JsonResponse<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let response = self.response;
-        let mut map = serializer.serialize_map(None)?;
-        map.serialize_entry("status", &response.status.code())?;
-        map.serialize_entry("appstatus", &response.app_status)?;
-        map.serialize_entry("statusstring", &response.status_text)?;
-        map.serialize_entry("appstatusstring", &response.app_status_text)?;
-        match self.form {
-            Form::Arrays => map.serialize_entry("results", &ByTable(response.tables, Table))?,
-            Form::Objects => map.serialize_entry("results", &Numbered(response.tables))?,
-        }
-        map.end()
-    }
+/// The result tables: an array in API 1.0, and an object keyed by table index in API 2.0.
+#[derive(Serialize, ToSchema)]
+#[serde(untagged)]
+enum VoltTables<'a> {
+    #[schema(value_type = Vec<VoltTable<'a>>)]
+    Arrays(ByTable<'a, VoltTable<'a>>),
+    #[schema(value_type = BTreeMap<String, Vec<serde_json::Value>>)]
+    Objects(Numbered<'a>),
 }
 
-/// An API 1.0 table, serialized as `{"status":-128,"schema":[{"name","type"}],"data":[[…]]}`.
-struct Table<'a>(TableReader<'a>);
+/// An API 1.0 table.
+#[derive(Serialize, ToSchema)]
+struct VoltTable<'a> {
+    status: i8,
+    schema: Vec<VoltColumn<'a>>,
+    #[schema(value_type = Vec<Vec<serde_json::Value>>)]
+    data: RowArrays<'a>,
+}
 
-impl Serialize for Table<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        #[derive(Serialize)]
-        struct Column<'a> {
-            name: &'a str,
-            #[serde(rename = "type")]
-            code: i8,
-        }
-        let schema: Vec<_> = self.0.columns().map(|(name, code)| Column { name, code }).collect();
+#[derive(Serialize, ToSchema)]
+struct VoltColumn<'a> {
+    name: &'a str,
+    /// The VoltDB type code.
+    #[serde(rename = "type")]
+    code: i8,
+}
+
+impl<'a> VoltTable<'a> {
+    fn new(table: TableReader<'a>) -> VoltTable<'a> {
+        let schema: Vec<_> = table.columns().map(|(name, code)| VoltColumn { name, code }).collect();
         debug_assert!(schema.iter().all(|column| code::to_type(column.code).is_some()));
-        let mut map = serializer.serialize_map(Some(3))?;
-        map.serialize_entry("status", &i8::MIN)?;
-        map.serialize_entry("schema", &schema)?;
-        map.serialize_entry("data", &RowArrays(self.0))?;
-        map.end()
+        VoltTable { status: i8::MIN, schema, data: RowArrays(table) }
     }
 }
 

@@ -27,7 +27,6 @@ const CORE: &[&str] = &[
     "crates/cel/src/",
     "crates/engine/src/",
     "crates/node/src/security/backlog.rs",
-    "crates/node/src/security/token.rs",
     "crates/node/src/security/verifier.rs",
     "crates/protocol/src/kafka/groups/",
     "crates/registry/src/",
@@ -205,4 +204,29 @@ fn every_limit_is_used() {
     }
     assert_no_violations("every limit must be used", &found);
     assert!(count > 0, "no limits found");
+}
+
+/// OpenAPI schemas share one namespace, in which utoipa silently replaces a schema that has the same name.
+#[test]
+fn openapi_schema_names_are_unique() {
+    let (mut owners, mut found) = (BTreeMap::new(), Vec::new());
+    for source in sources().iter().filter(|source| is_server(source)) {
+        let code = source.non_test_code();
+        for (derives, item) in code.split("#[derive(").skip(1).filter_map(|rest| rest.split_once(")]")) {
+            let lines = item.lines().filter(|line| !line.trim_start().starts_with("//"));
+            let words = lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+            // `#[schema(as = Name)]` precedes the name of the type, and overrides it.
+            let name = words
+                .filter(|word| !word.is_empty())
+                .skip_while(|word| !["as", "struct", "enum"].contains(word))
+                .nth(1);
+            if let Some(name) = name.filter(|_| derives.contains("ToSchema"))
+                && let Some(other) = owners.insert(name.to_string(), source.path.clone())
+            {
+                found.push(format!("{name}: {other} and {}", source.path));
+            }
+        }
+    }
+    assert!(owners.contains_key("ErrorResponse") && owners.contains_key("SqlRequest"), "the scan is broken");
+    assert_no_violations("schema names must be unique; use #[schema(as = Name)]", &found);
 }

@@ -7,6 +7,7 @@ mod cross_site;
 mod deadline;
 mod events;
 mod idempotency;
+mod openapi;
 mod operators;
 mod prometheus;
 mod volt_json;

@@ -1,4 +1,4 @@
-//! Operational endpoints: streams, health, metrics, snapshots and the OpenAPI document.
+//! Operational endpoints: streams, health, metrics and snapshots.
 
 use super::{Server, prometheus::read};
 use serde_json::json;
@@ -163,22 +163,4 @@ fn snapshot_on_demand() {
     drop(server);
     let server = Server::start(directory.path());
     assert_eq!(server.call("Pay", "[1, 5]").scalar(), 15);
-}
-
-#[test]
-fn documented_endpoints_exist() {
-    let directory = tempfile::tempdir().unwrap();
-    let server = Server::start(directory.path());
-    let document = server.get("/openapi.json").json();
-    assert_eq!(document["openapi"], "3.1.0");
-    assert!(document["paths"]["/api/v1/procedures/Pay"]["post"].is_object());
-    let page = server.get("/");
-    assert!(page.header("content-type").is_some_and(|kind| kind.starts_with("text/html")), "{page:?}");
-    for (method, path, _) in tollgate_api_http::ENDPOINTS {
-        let may_be_unknown = path.contains('{');
-        let path = path.replace("{name}", "payments").replace("{id}", "t1");
-        let response = server.connect().send(&method.to_uppercase(), &path, &[], b"");
-        assert_ne!(response.status, 405, "{method} {path}");
-        assert!(response.status != 404 || may_be_unknown, "{method} {path}");
-    }
 }

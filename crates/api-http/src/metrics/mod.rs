@@ -26,6 +26,11 @@ use tollgate_services::{
     },
 };
 
+/// Get Prometheus metrics
+#[utoipa::path(
+    get, path = "/metrics", operation_id = "get_metrics", tag = "monitoring",
+    responses((status = 200, description = "The Prometheus text format", body = String))
+)]
 pub(crate) async fn show(
     State(context): State<Arc<AdminContext>>,
 ) -> ([(HeaderName, &'static str); 1], String) {

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 pub use tollgate_cluster::consensus::{LeaderChange, MemberView, Outage, Role};
 
 /// The cluster status as seen by one node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ClusterReport {
     /// The cluster ID in hexadecimal, or `None` until the cluster is initialized.
     pub id: Option<String>,
@@ -21,7 +21,7 @@ pub struct ClusterReport {
 }
 
 /// The status of one node. The strings are empty if the reporting node does not know its profile.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct NodeReport {
     #[serde(flatten)]
     pub view: MemberView,

@@ -24,7 +24,7 @@ struct Saved {
 }
 
 /// The state of the node's clock. Both values are 0 when it is healthy.
-#[derive(Clone, Copy, Debug, Default, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct ClockStatus {
     /// System time minus node time.
     pub jump_seconds: i64,

@@ -52,7 +52,7 @@ pub enum Request {
 }
 
 /// The total size and duration of a snapshot of all partitions.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct SnapshotReport {
     pub bytes: u64,
     pub ms: u64,

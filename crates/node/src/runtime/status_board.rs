@@ -42,7 +42,7 @@ pub struct PartitionMetrics {
 }
 
 /// This node's replication role and position for one partition.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct PartitionRole {
     pub partition: u16,
     pub leads: bool,
@@ -59,7 +59,7 @@ pub struct LogMetrics {
 }
 
 /// Snapshot statistics since startup.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct SnapshotMetrics {
     pub taken: u64,
     pub failed: u64,
@@ -72,7 +72,7 @@ pub struct SnapshotMetrics {
 }
 
 /// Statistics of the recovery at startup.
-#[derive(Clone, Debug, Default, Serialize)]
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
 pub struct RecoveryMetrics {
     pub ms: u64,
     pub blocks: u64,

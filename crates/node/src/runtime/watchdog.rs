@@ -73,10 +73,11 @@ enum Escalation {
 }
 
 /// The status of a long-running call, as reported to operators.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Serialize, utoipa::ToSchema)]
 pub struct LongCall {
     pub procedure: String,
     /// `None` for a multi-partition call.
+    #[schema(value_type = Option<u16>)]
     pub partition: Option<PartitionId>,
     pub caller: String,
     pub running_ms: u64,

@@ -18,7 +18,7 @@ use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_rules::Policy;
 
 /// Call statistics since the node started.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct CallStatus {
     /// Per-procedure statistics, in registration order.
     pub procedures: Vec<ProcedureStatus>,
@@ -27,7 +27,7 @@ pub struct CallStatus {
 }
 
 /// One procedure's calls, by outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 pub struct ProcedureStatus {
     pub name: String,
     pub committed: u64,
@@ -44,7 +44,8 @@ pub struct ProcedureStatus {
 }
 
 /// The hit count of one rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[schema(as = RuleHitCount)]
 pub struct RuleStatus {
     /// The rule's name, or its number if it has none.
     pub rule: String,
@@ -53,7 +54,8 @@ pub struct RuleStatus {
 }
 
 /// Decisions of committed calls, by outcome.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[schema(as = DecisionCounters)]
 pub struct DecisionStatus {
     pub accepted: u64,
     /// Decisions flagged for manual review.
@@ -63,7 +65,7 @@ pub struct DecisionStatus {
 }
 
 /// A histogram of call latency, measured from socket read to reply.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct LatencyStatus {
     pub calls: u64,
     pub sum_us: u64,
@@ -71,7 +73,7 @@ pub struct LatencyStatus {
 }
 
 /// A cumulative histogram bucket: the number of calls that took at most `up_to_us`.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct LatencyBucket {
     pub up_to_us: u64,
     pub calls: u64,

@@ -78,7 +78,7 @@ impl ProcessMonitor {
 }
 
 /// The complete status of a node. Its sections are gathered sequentially, not atomically.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct NodeStatus {
     /// Microseconds since the Unix epoch.
     pub timestamp_us: i64,
@@ -102,7 +102,7 @@ pub struct NodeStatus {
 }
 
 /// Write-ahead log statistics.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct LogStatus {
     /// Total size of the records.
     pub bytes: u64,
@@ -120,7 +120,7 @@ pub struct LogStatus {
 }
 
 /// Connection statistics of all client ports.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct PortsStatus {
     pub volt: PortStatus,
     pub http: PortStatus,
@@ -129,7 +129,7 @@ pub struct PortsStatus {
 }
 
 /// Connection statistics of one port.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct PortStatus {
     pub protocol: &'static str,
     pub connections: usize,
@@ -140,14 +140,14 @@ pub struct PortStatus {
 }
 
 /// The number of connections that were rejected or closed for one reason.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct RefusedConnections {
     pub reason: &'static str,
     pub connections: u64,
 }
 
 /// Resource usage of the process. Unavailable values are 0 or `None`.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
 pub struct ProcessStatus {
     /// Start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
@@ -171,7 +171,7 @@ pub struct ProcessStatus {
 }
 
 /// Resources of the host. Unavailable values are 0 or empty.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct MachineStatus {
     pub hostname: String,
     /// Number of CPUs available to this process.

@@ -28,7 +28,7 @@ pub struct HealthMonitor {
 }
 
 /// The health of a node.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct ServiceStatus {
     pub state: ServiceState,
     pub uptime_s: u64,
@@ -47,7 +47,7 @@ pub struct ServiceStatus {
 }
 
 /// The overall state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
     /// The node is loading its snapshots and log.

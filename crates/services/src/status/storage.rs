@@ -10,7 +10,7 @@ use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::TableMemory;
 
 /// Storage statistics of a node.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct StorageStatus {
     /// Totals across all partitions. Rows of a replicated table are counted once.
     pub tables: Vec<TableStatus>,
@@ -18,7 +18,7 @@ pub struct StorageStatus {
 }
 
 /// Storage statistics of one partition.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct PartitionStorage {
     pub partition: u16,
     pub tables: Vec<TableStatus>,
@@ -26,9 +26,10 @@ pub struct PartitionStorage {
 }
 
 /// Statistics of a table, stream or view.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 pub struct TableStatus {
     /// The table's index in the catalog.
+    #[schema(value_type = u16)]
     pub id: TableId,
     pub name: String,
     pub rows: u64,
@@ -42,7 +43,7 @@ pub struct TableStatus {
 }
 
 /// Counts of rows deleted by TTL expiry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, utoipa::ToSchema)]
 pub struct ExpiryStatus {
     /// Rows deleted since startup.
     pub rows: u64,
@@ -53,7 +54,7 @@ pub struct ExpiryStatus {
 }
 
 /// The offset range of a stream in one partition.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
 pub struct StreamStatus {
     pub name: String,
     /// The offset of the oldest retained row.
