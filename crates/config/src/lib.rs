@@ -3,9 +3,11 @@
 
 mod backup;
 mod cluster;
+mod environment;
 pub mod export;
 mod kafka;
 pub mod limits;
+mod load;
 pub mod packs;
 mod parse;
 #[cfg(test)]
@@ -17,21 +19,18 @@ mod tokens;
 mod traces;
 pub mod units;
 
-pub use backup::{BackupConfig, S3Config, StorageLocation};
+pub use backup::{BackupConfig, BucketLocation, S3Config, StorageLocation, StorageProvider};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
+pub use environment::{Override, VARIABLE_PREFIX};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
+pub use load::LogFormat;
 pub use security::{ClientCertificateRule, OidcConfig, ProxyConfig, SecurityConfig, TlsConfig, UserConfig};
 pub use traces::TracesConfig;
 
 use export::{self as export_config, ExportConfig};
 use schema_registry::SchemaRegistryConfig;
 use serde::Deserialize;
-use std::{
-    collections::BTreeMap,
-    net::SocketAddr,
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
 use tollgate_engine::expiry::{ExportRetention, Retention};
 
 /// The point at which a transaction is acknowledged.
@@ -103,6 +102,7 @@ pub struct Config {
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
     pub sync_interval_ms: u64,
+    pub log_format: LogFormat,
     pub listen: Listen,
     pub tls: TlsConfig,
     pub security: SecurityConfig,
@@ -120,9 +120,12 @@ pub struct Config {
     pub users: Vec<UserConfig>,
     pub schema_registry: SchemaRegistryConfig,
     pub export: Vec<ExportConfig>,
-    /// Warnings from parsing the file, which the server logs at startup.
+    /// Warnings about the file and the environment, which the server logs at startup.
     #[serde(skip)]
     pub warnings: Vec<String>,
+    /// The keys that environment variables have set.
+    #[serde(skip)]
+    pub overrides: Vec<Override>,
 }
 
 /// Listen addresses of the client ports.
@@ -251,6 +254,7 @@ impl Default for Config {
             net_core: false,
             durability: Durability::Sync,
             sync_interval_ms: 200,
+            log_format: LogFormat::Text,
             listen: Listen::default(),
             tls: TlsConfig::default(),
             security: SecurityConfig::default(),
@@ -269,6 +273,7 @@ impl Default for Config {
             schema_registry: SchemaRegistryConfig::default(),
             export: Vec::new(),
             warnings: Vec::new(),
+            overrides: Vec::new(),
         }
     }
 }
@@ -332,29 +337,6 @@ impl Default for LogConfig {
 pub const SAMPLE: &str = include_str!("sample.toml");
 
 impl Config {
-    /// Reads and validates a configuration file.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the file is unreadable or invalid. The message includes the path.
-    pub fn read(path: &Path) -> anyhow::Result<Config> {
-        let text = std::fs::read_to_string(path).map_err(|e| {
-            anyhow::anyhow!("{}: {e} (run `tollgate init` to create a configuration)", path.display())
-        })?;
-        Config::parse(&text).map_err(|e| anyhow::anyhow!("{}: {e}", path.display()))
-    }
-
-    /// Parses and validates a configuration.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error that names the offending line or key.
-    pub fn parse(text: &str) -> anyhow::Result<Config> {
-        let config = parse::parse(text).map_err(|error| anyhow::anyhow!(error))?;
-        config.check()?;
-        Ok(config)
-    }
-
     fn check(&self) -> anyhow::Result<()> {
         let Config { partitions, log, .. } = self;
         anyhow::ensure!((1..=256).contains(partitions), "partitions must be from 1 to 256, not {partitions}");

@@ -330,7 +330,7 @@ pub const PASSWORD_CHARS_MIN: usize = 12;
 /// Maximum password length. Hashing runs on a thread that serves other connections.
 pub const PASSWORD_BYTES_MAX: usize = 1024;
 
-/// Maximum number of users and roles combined. Every node reloads all of them on each change.
+/// Maximum number of users, roles and API keys combined. Every node reloads all of them on each change.
 pub const ACCOUNTS_MAX: usize = 2_000;
 
 /// Maximum roles per user, and maximum grants per role.

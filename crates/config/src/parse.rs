@@ -1,11 +1,11 @@
 //! Configuration parsing. Errors include the line, key, value and an example. Unlike the `toml` crate's
 //! errors, they never quote the surrounding text, which may contain a password.
 
-use crate::{Config, SAMPLE};
+use crate::{Config, SAMPLE, environment::Environment};
 use tollgate_schema::suggest::nearest;
 use toml::{
-    Table, Value,
-    de::{DeTable, DeValue},
+    Spanned, Table, Value,
+    de::{DeTable, DeValue, ValueDeserializer},
 };
 
 /// Keys that earlier versions accepted, each with advice. They are ignored with a warning.
@@ -15,22 +15,38 @@ const REMOVED_KEYS: [(&str, &str); 3] = [
     ("memory.ahead_bytes", "use `memory.ready_bytes` to prefault memory at startup"),
 ];
 
-pub(crate) fn parse(text: &str) -> Result<Config, String> {
+/// Deserializes `text` with the overrides of `environment`. Errors in `text` start with `prefix`.
+pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Result<Config, String> {
     let mut root = DeTable::parse(text).map_err(|error| {
-        format!("line {}: {}", line_of(text, &error), tollgate_rules::toml_error_message(text, &error))
+        format!(
+            "{prefix}line {}: {}",
+            line_of(text, &error),
+            tollgate_rules::toml_error_message(text, &error)
+        )
     })?;
-    let mut warnings = Vec::new();
+    let mut warnings = environment.warnings.clone();
     for (key, advice) in REMOVED_KEYS {
         if remove(root.get_mut(), key).is_some() {
             warnings.push(format!("configuration key `{key}` was removed and is ignored; {advice}"));
         }
     }
+    let mut root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
+    // Each variable gets one position beyond the end of the text.
+    let (first_position, mut overrides) = (text.len() + 1, Vec::new());
+    for (variable, position) in environment.variables.iter().zip(first_position..) {
+        let applied = variable.apply(&mut root, &(position..position + 1));
+        overrides.push(applied.map_err(|reason| format!("{}: {reason}", variable.name))?);
+    }
     let config: Config =
-        serde_path_to_error::deserialize(toml::Deserializer::from(root)).map_err(|error| {
+        serde_path_to_error::deserialize(ValueDeserializer::from(root)).map_err(|error| {
             let (path, error) = (error.path().to_string(), error.inner());
-            format!("line {}: {}", line_of(text, error), describe_error(&path, error.message()))
+            let message = describe_error(&path, error.message());
+            match error.span().and_then(|span| overrides.get(span.start.checked_sub(first_position)?)) {
+                Some(source) => format!("{}: {message}", source.variable),
+                None => format!("{prefix}line {}: {message}", line_of(text, error)),
+            }
         })?;
-    Ok(Config { warnings, ..config })
+    Ok(Config { warnings, overrides, ..config })
 }
 
 /// Removes and returns the value at a dotted path.

@@ -4,7 +4,10 @@
 //! In the sample, a comment documents the key or section header directly below it. A key's value is its
 //! default, unless the comment ends with `Default: ...`. Commented-out keys are examples and need that line.
 
-use crate::{Config, SAMPLE};
+use crate::{
+    Config, SAMPLE, VARIABLE_PREFIX,
+    environment::{dotted, shape, spelling},
+};
 use expect_test::expect_file;
 use std::collections::BTreeSet;
 
@@ -16,9 +19,12 @@ const INTRODUCTION: &str = "\
 
 The server reads its settings from a TOML file, usually `tollgate.toml`. Run `tollgate init` to create one.
 You can omit any key to use its default. Unknown keys are errors.
+
+Each key has an [environment variable](../operations/server.md#environment-variables) that overrides the file.
+In a repeated section, `0` selects the first entry, `1` the second, and so on.
 ";
 
-const TABLE_HEADER: &str = "| Key | Default | Description |\n|---|---|---|\n";
+const TABLE_HEADER: &str = "| Key | Variable | Default | Description |\n|---|---|---|---|\n";
 
 /// Returns the section header or assignment on a line, even if it is commented out.
 fn setting(line: &str) -> Option<&str> {
@@ -39,7 +45,7 @@ fn link_documents(comment: &str) -> String {
     comment.split(' ').map(link).collect::<Vec<_>>().join(" ")
 }
 
-fn table_row(key: &str, value: &str, comment: &str, is_example: bool) -> String {
+fn table_row(prefix: &str, key: &str, value: &str, comment: &str, is_example: bool) -> String {
     let value = format!("`{value}`");
     let explicit_default = comment.split_once("Default: ");
     assert!(!is_example || explicit_default.is_some(), "`{key}` needs a `Default:` line in sample.toml");
@@ -49,7 +55,8 @@ fn table_row(key: &str, value: &str, comment: &str, is_example: bool) -> String 
     if is_example && !default.contains(&value) && value != "`\"...\"`" {
         description.push_str(&format!(" Example: {value}."));
     }
-    format!("| `{key}` | {default} | {} |\n", description.replace('|', "\\|"))
+    let variable = spelling(&format!("{prefix}{key}"));
+    format!("| `{key}` | `{VARIABLE_PREFIX}{variable}` | {default} | {} |\n", description.replace('|', "\\|"))
 }
 
 /// Returns the reference page and the dotted paths of the keys that it documents.
@@ -71,10 +78,11 @@ fn render() -> (String, BTreeSet<String>) {
         // An array of tables can have several examples. Only the first use of a header or key is documented.
         if let Some((key, value)) = item.split_once(" = ") {
             if keys.insert(format!("{prefix}{key}")) {
-                page.push_str(&table_row(key, value, &comment, line.starts_with('#')));
+                page.push_str(&table_row(&prefix, key, value, &comment, line.starts_with('#')));
             }
         } else {
-            let section = format!("{}.", item.trim_matches(['[', ']']));
+            let index = if item.starts_with("[[") { "0." } else { "" };
+            let section = format!("{}.{index}", item.trim_matches(['[', ']']));
             if section != prefix {
                 assert!(!comment.is_empty(), "{item} needs a description in sample.toml");
                 page.push_str(&format!("\n## `{item}`\n\n{comment}\n\n{TABLE_HEADER}"));
@@ -85,37 +93,20 @@ fn render() -> (String, BTreeSet<String>) {
     (page, keys)
 }
 
-/// Returns the fields of the table that `headers` opens, or `None` if `Config` has no such struct.
-/// Serde lists them in the error for an unknown field.
-fn fields(headers: &str) -> Option<Vec<String>> {
-    let error = toml::from_str::<Config>(&format!("{headers}no_such_key = 0")).err()?;
-    let expected = error.message().strip_prefix("unknown field `no_such_key`")?;
-    Some(expected.split('`').skip(1).step_by(2).map(str::to_string).collect())
-}
-
-/// Returns the dotted paths of all keys that `Config` accepts in and below the table that `headers` opens.
-fn accepted_keys(headers: &str, prefix: &str) -> BTreeSet<String> {
-    let mut keys = BTreeSet::new();
-    for field in fields(headers).unwrap() {
-        let path = format!("{prefix}{field}");
-        let candidates = [format!("{headers}[{path}]\n"), format!("{headers}[[{path}]]\n")];
-        match candidates.iter().find(|nested| fields(nested).is_some()) {
-            // This section is obsolete and is only parsed to report a helpful error.
-            _ if path == "kafka.tls" => {}
-            // `export.s3` is documented by reference to `[backup.s3]`.
-            Some(nested) if path != "export.s3" => keys.extend(accepted_keys(nested, &format!("{path}."))),
-            _ => {
-                keys.insert(path);
-            }
-        }
-    }
-    keys
+/// Returns the dotted paths of all keys that `Config` accepts. A table that is `documented` as a single key,
+/// by reference to another section, counts as one.
+fn accepted_keys(documented: &BTreeSet<String>) -> BTreeSet<String> {
+    let keys = shape::keys(&[], 0).into_iter().map(|path| {
+        documented.get(&dotted(&path[..path.len() - 1])).cloned().unwrap_or_else(|| dotted(&path))
+    });
+    // This section is obsolete and is only parsed to report a helpful error.
+    keys.filter(|key| !key.starts_with("kafka.tls.")).collect()
 }
 
 #[test]
 fn configuration_reference_is_current() {
     let (page, documented) = render();
-    let accepted = accepted_keys("", "");
+    let accepted = accepted_keys(&documented);
     let mismatched: Vec<_> = accepted.symmetric_difference(&documented).collect();
     assert!(mismatched.is_empty(), "keys missing from either sample.toml or `Config`: {mismatched:?}");
     expect_file![concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/configuration.md")]

@@ -1,4 +1,4 @@
-//! The `[schema_registry]` section, which selects the registry for Avro schemas.
+//! The `[schema_registry]` section, which selects the registry for record schemas.
 
 use crate::units;
 use serde::Deserialize;
