@@ -1,7 +1,7 @@
 //! `tollgate backup`: copies a running node's state to a directory or object store.
 
 use super::{
-    options::Http,
+    node::NodeUrl,
     output::{bytes_text, print_line},
     time,
 };
@@ -11,7 +11,12 @@ use indicatif::{ProgressBar, ProgressStyle};
 use std::{process::ExitCode, time::Duration};
 use tollgate_client::http;
 use tollgate_config::{S3Config, StorageLocation};
-use tollgate_services::backup::{PointInTime, Progress, protocol::Request, save, target};
+use tollgate_services::backup::{
+    PointInTime, Progress,
+    protocol::Request,
+    save,
+    target::{self, Retries},
+};
 use tollgate_sys::clock;
 
 /// Back up a running node to a directory or object store
@@ -30,17 +35,18 @@ pub(super) struct Backup {
     #[arg(long)]
     without_leader: bool,
     #[command(flatten)]
-    http: Http,
+    url: NodeUrl,
 }
 
 pub(super) const NOTES: &str = "\
-S3 credentials are read from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from the AWS_PROFILE profile in
-AWS_SHARED_CREDENTIALS_FILE or ~/.aws/credentials. For continuous backup, configure the [backup] section.";
+Credentials come from the provider's standard sources: environment variables, configuration files, or the
+identity of the machine or pod. For continuous backup, configure the [backup] section.";
 
 /// The location of a backup repository.
 #[derive(Args)]
 pub(super) struct Destination {
-    /// Backup location: a dedicated directory or `s3://BUCKET/PREFIX`
+    /// Backup location: a dedicated directory, `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX` or
+    /// `az://CONTAINER/PREFIX`
     #[arg(value_name = "LOCATION", required_unless_present = "to")]
     location: Option<StorageLocation>,
     /// Backup location, as an alternative to the positional argument
@@ -64,20 +70,24 @@ impl Destination {
 impl Backup {
     pub(super) fn run(self) -> Result<ExitCode> {
         let started = clock::now();
-        let target = target::open_for_write(self.destination.location(), &self.destination.s3())?;
+        let target =
+            target::open_for_write(self.destination.location(), &self.destination.s3(), Retries::Command)?;
         // Check the address first, because reading the existing backups can take a long time.
-        http::get(&self.http.http, "/api/v1/health")?;
+        http::get(self.url.address()?, "/api/v1/health")?;
         let path =
             format!("/api/v1/admin/backup{}", if self.without_leader { "?without-leader" } else { "" });
         let mut send = |request: &Request| {
             let request = serde_json::to_vec(request)?;
-            let response = http::post(&self.http.http, &path, &request)?;
+            let response = http::post(self.url.address()?, &path, &request)?;
             Ok(Box::new(response) as Box<dyn std::io::Read>)
         };
         let keep_s = self.keep.map(|keep| keep.as_secs());
         let saved = save::run(&*target, keep_s, &mut send, &mut Bar::default())?;
         for corruption in &saved.corrupt {
             eprintln!("warning: {corruption}");
+        }
+        if let Some(error) = &saved.pruning_error {
+            eprintln!("warning: expired backups remain until a later run can delete them: {error}");
         }
         let (taken, seconds) = (PointInTime(saved.taken_us), started.elapsed().as_secs_f64());
         let (all, new) = (bytes_text(saved.bytes), bytes_text(saved.new_bytes));

@@ -1,7 +1,7 @@
 //! `tollgate call`: calls a stored procedure after converting the arguments to its parameter types.
 
 use super::{
-    options::Server,
+    node::VoltPort,
     output::{print_error, print_json, print_line, table_json, table_text},
 };
 use anyhow::{Result, bail};
@@ -9,7 +9,7 @@ use clap::Args;
 use serde_json::json;
 use std::process::ExitCode;
 use tollgate_client::{
-    CallResponse, Connection,
+    CallResponse,
     catalog::{self, DeclaredProcedure},
 };
 use tollgate_procedures::parameter::CSV_NULL;
@@ -25,7 +25,7 @@ pub(super) struct Call {
     #[arg(allow_negative_numbers = true)]
     arguments: Vec<String>,
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
@@ -42,7 +42,7 @@ Examples:
 
 impl Call {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let mut connection = Connection::open(&self.server.server)?;
+        let mut connection = self.server.connect()?;
         // System procedures do not declare parameter types.
         let values = if self.procedure.starts_with('@') {
             self.arguments.iter().map(|text| infer_value(text)).collect()

@@ -2,8 +2,9 @@
 //! commands send an HTTP request to any node and wait for the change to take effect.
 
 use super::{
-    options::{self, Http},
-    output::{Grid, grouped, print_json, print_line, time_text},
+    node::NodeUrl,
+    options,
+    output::{Grid, grouped, print_json, print_line, print_warning, time_text},
     serve::Serve,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -39,7 +40,7 @@ enum Action {
     /// up and have no warnings.
     Status {
         #[command(flatten)]
-        http: Http,
+        url: NodeUrl,
         /// Print the result as one line of JSON
         #[arg(long)]
         json: bool,
@@ -62,21 +63,21 @@ enum Action {
         /// Name of the new leader [default: the most up-to-date follower]
         name: Option<String>,
         #[command(flatten)]
-        http: Http,
+        url: NodeUrl,
     },
     /// Move leadership and clients away from a node until it is restarted
     Drain {
         /// Node name, as set in `cluster.name` [default: the contacted node]
         name: Option<String>,
         #[command(flatten)]
-        http: Http,
+        url: NodeUrl,
         /// Wait this many seconds before exiting, so that load balancers notice the change
         #[arg(long, value_name = "N", value_parser = options::seconds)]
         wait: Option<f64>,
     },
     /// List recent leader changes with their causes and timings
     #[command(name = "elections", alias = "explain")]
-    Explain(Http),
+    Explain(NodeUrl),
 }
 
 #[derive(Args)]
@@ -84,7 +85,7 @@ struct OneNode {
     /// Node name, as set in `cluster.name`
     name: String,
     #[command(flatten)]
-    http: Http,
+    url: NodeUrl,
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -96,6 +97,7 @@ impl Cluster {
         let done = match self.action {
             Action::Init(node) => {
                 let config = node.config()?;
+                config.warnings.iter().for_each(|warning| print_warning(warning));
                 joining::init_cluster(&config)?;
                 format!(
                     "{} initialized a cluster in {}; to add a node, start it with an empty data directory \
@@ -104,25 +106,29 @@ impl Cluster {
                     std::path::absolute(&config.data_dir)?.display()
                 )
             }
-            Action::Status { http, json } => return status(&http.http, json),
-            Action::Add(node) => add(&node.http.http, &node.name)?,
-            Action::Remove(node) => remove(&node.http.http, &node.name)?,
+            Action::Status { url, json } => return status(url.address()?, json),
+            Action::Add(node) => add(node.url.address()?, &node.name)?,
+            Action::Remove(node) => remove(node.url.address()?, &node.name)?,
             Action::Replace { old, new } if old.name == new => bail!(
                 "the old and new names are the same; to replace a node under the same name, restart it \
                  with an empty data directory"
             ),
             Action::Replace { old, new } => {
-                member(&report(&old.http.http)?, &old.name)?;
-                print_line(&add(&old.http.http, &new)?)?;
-                remove(&old.http.http, &old.name)?
+                member(&report(old.url.address()?)?, &old.name)?;
+                print_line(&add(old.url.address()?, &new)?)?;
+                remove(old.url.address()?, &old.name)?
             }
-            Action::Transfer { name, http } => transfer(&http.http, name.as_deref())?,
-            Action::Drain { name, http, wait } => {
-                let done = drain(&http.http, name.as_deref())?;
+            Action::Transfer { name, url } => transfer(url.address()?, name.as_deref())?,
+            Action::Drain { name, url, wait } => {
+                ensure!(
+                    name.is_some() || url.named()?.len() <= 1,
+                    "several URLs are given; name the node to drain"
+                );
+                let done = drain(url.address()?, name.as_deref())?;
                 StopSignal::default().wait_until(clock::now() + Duration::from_secs_f64(wait.unwrap_or(0.0)));
                 done
             }
-            Action::Explain(http) => list_elections(&http.http)?,
+            Action::Explain(url) => list_elections(url.address()?)?,
         };
         print_line(done.trim_end())?;
         Ok(ExitCode::SUCCESS)
@@ -147,8 +153,26 @@ fn send_request(node: &ServerAddress, path: &str, name: Option<&str>) -> Result<
     Ok(serde_json::from_reader(http::post(node, path, json!({ "node": name }).to_string().as_bytes())?)?)
 }
 
-fn address_of(node: &NodeReport) -> Result<ServerAddress> {
-    node.http.parse().ok().with_context(|| format!("the address of {} is not known", node.view.name))
+/// Returns the address and report of `peer`, which is listed in the report `cluster` from `origin`. Verifies
+/// the peer's identity, because its advertised address can lead elsewhere from this machine.
+fn contact(
+    origin: &ServerAddress,
+    cluster: &ClusterReport,
+    peer: &NodeReport,
+) -> Result<(ServerAddress, ClusterReport)> {
+    let name = &peer.view.name;
+    let address = peer
+        .http
+        .parse::<ServerAddress>()
+        .ok()
+        .with_context(|| format!("the address of {name} is not known"))?;
+    let address = address.with_tls_of(origin);
+    let reached = report(&address)?;
+    ensure!(
+        reached.id == cluster.id && reached.nodes[0].view.name == *name,
+        "{name} advertises {address}, but another node responds there; run the command on {name}"
+    );
+    Ok((address, reached))
 }
 
 fn member<'a>(report: &'a ClusterReport, name: &str) -> Result<&'a NodeReport> {
@@ -297,7 +321,10 @@ fn transfer(node: &ServerAddress, to: Option<&str>) -> Result<String> {
 fn drain(node: &ServerAddress, name: Option<&str>) -> Result<String> {
     let report = report(node)?;
     let (leaving, address) = match name {
-        Some(name) => member(&report, name).and_then(|leaving| Ok((leaving, address_of(leaving)?)))?,
+        Some(name) => {
+            let leaving = member(&report, name)?;
+            (leaving, contact(node, &report, leaving)?.0)
+        }
         None => (&report.nodes[0], node.clone()),
     };
     let name = &leaving.view.name;
@@ -330,9 +357,10 @@ fn remove(node: &ServerAddress, name: &str) -> Result<String> {
 /// Lists leader changes. Queries every reachable node, because each records only the elections it has won.
 fn list_elections(node: &ServerAddress) -> Result<String> {
     let mut changes = Vec::new();
-    for other in report(node)?.nodes.iter().filter(|other| other.view.is_alive) {
-        match address_of(other).and_then(|address| report(&address)) {
-            Ok(peer_report) => changes.extend(
+    let cluster = report(node)?;
+    for other in cluster.nodes.iter().filter(|other| other.view.is_alive) {
+        match contact(node, &cluster, other) {
+            Ok((_, peer_report)) => changes.extend(
                 peer_report.leader_changes.into_iter().map(|change| (other.view.name.clone(), change)),
             ),
             Err(error) => eprintln!("skipping {}: {error:#}", other.view.name),

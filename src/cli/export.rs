@@ -1,7 +1,7 @@
 //! `tollgate export status`: fetches and prints the progress of each export.
 
 use super::{
-    options::Http,
+    node::NodeUrl,
     output::{Grid, grouped, print_json, print_line},
 };
 use anyhow::{Context, Result, ensure};
@@ -26,7 +26,7 @@ enum Command {
 #[derive(Args)]
 struct Status {
     #[command(flatten)]
-    http: Http,
+    url: NodeUrl,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
@@ -64,7 +64,7 @@ impl Export {
 
 impl Status {
     fn run(self) -> Result<ExitCode> {
-        let response = http::get(&self.http.http, "/api/v1/exports")?;
+        let response = http::get(self.url.address()?, "/api/v1/exports")?;
         ensure!(response.status == 200, "the server returned HTTP status {}", response.status);
         if self.json {
             let json: serde_json::Value =

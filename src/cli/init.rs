@@ -2,7 +2,7 @@
 
 use super::{
     options,
-    output::{print_line, program},
+    output::{print_line, print_warning, program},
     program::{Example, Program},
 };
 use anyhow::{Context, Result, bail};
@@ -33,16 +33,13 @@ pub(super) struct Init {
 
 impl Init {
     pub(super) fn run(self, binary: &Program) -> Result<ExitCode> {
-        let (path, data_dir) = match &self.config {
-            Some(path) => (path.clone(), Config::read(path)?.data_dir),
-            None => {
-                let path = self.dir.join("tollgate.toml");
-                let data_dir =
-                    write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
-                print_line(&format!("created configuration file {}", path.display()))?;
-                (path, data_dir)
-            }
-        };
+        let path = self.config.clone().unwrap_or_else(|| self.dir.join("tollgate.toml"));
+        if self.config.is_none() {
+            write_sample(&self.dir, &path, binary.enables_compiled_schemas(self.example)?)?;
+            print_line(&format!("created configuration file {}", path.display()))?;
+        }
+        let Config { data_dir, warnings, .. } = Config::load(Some(&path))?;
+        warnings.iter().for_each(|warning| print_warning(warning));
         if directory::is_database(&data_dir) {
             print_line(&format!("{} already contains a database and was not modified", data_dir.display()))?;
         } else {
@@ -54,10 +51,10 @@ impl Init {
     }
 }
 
-/// Writes the configuration and returns its data directory. The file is private: it may contain passwords.
-fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result<PathBuf> {
+/// Writes the configuration. The file is private: it may contain passwords.
+fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result<()> {
     fs::create_dir_all(directory).with_context(|| format!("cannot create {}", directory.display()))?;
-    let (sample, data_dir) = sample_for(directory)?;
+    let sample = sample_for(directory)?;
     let sample =
         sample.replacen("compiled_schemas = false", &format!("compiled_schemas = {compiled_schemas}"), 1);
     let display_path = path.display();
@@ -69,24 +66,23 @@ fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result
         ),
         Err(error) => return Err(error).with_context(|| format!("cannot create {display_path}")),
     };
-    file.write_all(sample.as_bytes()).with_context(|| format!("cannot write {display_path}"))?;
-    Ok(data_dir)
+    file.write_all(sample.as_bytes()).with_context(|| format!("cannot write {display_path}"))
 }
 
-/// Returns the sample configuration for `directory` and its data directory. The server resolves paths against
-/// its working directory, so `data_dir` is absolute unless `directory` is the current directory.
-fn sample_for(directory: &Path) -> Result<(String, PathBuf)> {
+/// Returns the sample configuration for `directory`. The server resolves paths against its working
+/// directory, so `data_dir` is absolute unless `directory` is the current directory.
+fn sample_for(directory: &Path) -> Result<String> {
     let canonical = |path: &Path| path.canonicalize().with_context(|| format!("{}", path.display()));
     let (directory, default) = (canonical(directory)?, Config::default().data_dir);
     if directory == canonical(Path::new("."))? {
-        return Ok((SAMPLE.to_string(), default));
+        return Ok(SAMPLE.to_string());
     }
     let data_dir = directory.join(&default);
     let line = |path: &Path| path.to_str().map(|path| format!("data_dir = {}\n", toml::Value::from(path)));
     let (Some(new), Some(old)) = (line(&data_dir), line(&default)) else {
         bail!("{}: paths in the configuration must be valid UTF-8", directory.display());
     };
-    Ok((SAMPLE.replacen(&old, &new, 1), data_dir))
+    Ok(SAMPLE.replacen(&old, &new, 1))
 }
 
 #[cfg(test)]
@@ -100,7 +96,7 @@ mod tests {
         let setting = |program: &Program, example| {
             let temporary = tempfile::tempdir().unwrap();
             Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
-            Some(Config::read(&temporary.path().join("tollgate.toml")).unwrap().compiled_schemas)
+            Some(Config::load(Some(&temporary.path().join("tollgate.toml"))).unwrap().compiled_schemas)
         };
         let (custom, metro) = (Program::Custom(Box::new(Registry::new())), Some(Example::Metro));
         assert_eq!(setting(&Program::Standard, None), Some(Disabled));
@@ -114,9 +110,9 @@ mod tests {
         let temporary = tempfile::tempdir().unwrap();
         let dir = temporary.path().join("new");
         let path = dir.join("tollgate.toml");
-        let data_dir = write_sample(&dir, &path, false).unwrap();
-        assert_eq!(data_dir, dir.canonicalize().unwrap().join("tollgate-data"));
-        assert_eq!(Config::read(&path).unwrap().data_dir, data_dir, "data_dir should be absolute");
+        write_sample(&dir, &path, false).unwrap();
+        let data_dir = dir.canonicalize().unwrap().join("tollgate-data");
+        assert_eq!(Config::load(Some(&path)).unwrap().data_dir, data_dir, "data_dir should be absolute");
         fs::write(&path, "mine").unwrap();
         let error = write_sample(&dir, &path, false).unwrap_err();
         assert!(error.to_string().contains("already exists"), "{error}");
@@ -125,7 +121,7 @@ mod tests {
 
     #[test]
     fn current_directory_uses_relative_data_dir() {
-        assert_eq!(sample_for(Path::new(".")).unwrap(), (SAMPLE.to_string(), "tollgate-data".into()));
+        assert_eq!(sample_for(Path::new(".")).unwrap(), SAMPLE);
     }
 
     #[test]

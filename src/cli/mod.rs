@@ -7,6 +7,7 @@ mod audit;
 mod backup;
 mod call;
 mod cluster;
+mod completions;
 mod csv_reader;
 #[cfg(feature = "demo")]
 mod demo;
@@ -15,7 +16,9 @@ mod export;
 mod init;
 mod load;
 mod log;
+mod logging;
 mod new;
+mod node;
 mod options;
 mod output;
 mod program;
@@ -39,16 +42,31 @@ pub use program::Program;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
-use std::{io, process::ExitCode};
+use std::{io, process::ExitCode, sync::LazyLock};
 
 #[derive(Parser)]
 #[command(name = "tollgate", version, about = ABOUT, after_help = examples(), max_term_width = 110)]
+#[command(long_version = LONG_VERSION.as_str())]
 struct Cli {
     #[command(subcommand)]
     command: Command,
 }
 
 const ABOUT: &str = "An in-memory, transactional risk store with stored procedures and rules.";
+
+/// The output of `--version`. `-V` prints only the first line.
+static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
+    let features = [
+        ("cloud", cfg!(feature = "cloud")),
+        ("demo", cfg!(feature = "demo")),
+        ("kafka-tls", cfg!(feature = "kafka-tls")),
+        ("otlp", cfg!(feature = "otlp")),
+        ("protobuf", cfg!(feature = "protobuf")),
+    ];
+    let enabled =
+        Vec::from_iter(features.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name)).join(", ");
+    format!("{}\nfeatures: {}", env!("CARGO_PKG_VERSION"), if enabled.is_empty() { "none" } else { &enabled })
+});
 
 fn examples() -> String {
     format!("Examples:{}{EXAMPLES}", if cfg!(feature = "demo") { DEMO_EXAMPLES } else { "" })
@@ -75,8 +93,9 @@ const EXAMPLES: &str = "
   tollgate user add ann --roles admin           create the first user, which enables authentication
   tollgate backup /backups/gate                 back up a running node
 
-To authenticate, set TOLLGATE_USER and TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE). To connect with TLS,
-set TOLLGATE_CA_FILE. Run `tollgate COMMAND --help` for details on a command.";
+Select a node with --url or TOLLGATE_URL. To authenticate, set TOLLGATE_API_KEY, or TOLLGATE_USER and
+TOLLGATE_PASSWORD (or TOLLGATE_PASSWORD_FILE). To trust a private CA, set TOLLGATE_CA_FILE.
+Run `tollgate COMMAND --help` for details on a command.";
 
 #[derive(Subcommand)]
 enum Command {
@@ -96,12 +115,14 @@ enum Command {
     Cluster(cluster::Cluster),
     User(accounts::User),
     Role(accounts::Role),
+    ApiKey(accounts::ApiKey),
     Audit(audit::Audit),
     Stream(stream::Stream),
     Export(export::Export),
     Log(log::Log),
     Backup(backup::Backup),
     Restore(restore::Restore),
+    Completions(completions::Completions),
 }
 
 /// Runs the command given in the process arguments.
@@ -120,7 +141,7 @@ pub fn main(program: Program) -> ExitCode {
         Ok(code) => code,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            output::print_error(&format!("{error:#}"));
+            logging::report_fatal(&error);
             ExitCode::FAILURE
         }
     }
@@ -143,12 +164,14 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
         Command::Cluster(cluster) => cluster.run(),
         Command::User(user) => user.run(),
         Command::Role(role) => role.run(),
+        Command::ApiKey(key) => key.run(),
         Command::Audit(audit) => audit.run(),
         Command::Stream(stream) => stream.run(),
         Command::Export(export) => export.run(),
         Command::Log(log) => log.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),
+        Command::Completions(completions) => completions.run(),
     }
 }
 
@@ -178,7 +201,7 @@ mod tests {
             assert!(command.get_about().is_some(), "{name}");
             for argument in command.get_arguments() {
                 assert!(argument.get_help().is_some(), "{name} {}", argument.get_id());
-                if argument.get_action().takes_values() {
+                if argument.get_action().takes_values() && !argument.is_hide_possible_values_set() {
                     for value in argument.get_possible_values() {
                         assert!(value.get_help().is_some(), "{name} {}", value.get_name());
                     }
@@ -189,6 +212,39 @@ mod tests {
     }
 
     #[test]
+    fn every_client_command_has_the_url_option() {
+        let local = [
+            "demo",
+            "init",
+            "new",
+            "serve",
+            "cluster init",
+            "rules check",
+            "rules test",
+            "log",
+            "restore",
+            "completions",
+        ];
+        let root = Cli::command();
+        let (mut pending, mut missing) = (vec![(String::new(), &root)], Vec::new());
+        while let Some((path, command)) = pending.pop() {
+            if local.contains(&path.trim()) {
+                continue;
+            }
+            let url = command.get_arguments().find(|argument| argument.get_long() == Some("url"));
+            let is_shared =
+                url.is_some_and(|url| url.get_help().unwrap().to_string().contains(node::URL_VARIABLE));
+            pending.extend(
+                command.get_subcommands().map(|child| (format!("{path} {}", child.get_name()), child)),
+            );
+            if !is_shared && !command.is_subcommand_required_set() {
+                missing.push(path);
+            }
+        }
+        assert!(missing.is_empty(), "commands without --url: {missing:?}");
+    }
+
+    #[test]
     fn old_spellings_are_hidden_aliases() {
         for (parent, old, new, rest) in [
             ("rules", "list", "edit-list", "blocked entry"),
@@ -196,6 +252,8 @@ mod tests {
             ("rules label", "--ids", "--id-column", "Ref pack.policy a.csv --as fraud"),
             ("rules label", "--labels", "--label-column", "Kind pack.policy a.csv --id-column Ref"),
             ("rules ledger", "uphold", "reject-appeal", "pack.ledger ann"),
+            ("export status", "--http", "--url", "gate"),
+            ("sql", "--server", "--volt-address", "gate"),
             ("cluster", "explain", "elections", ""),
             ("user", "roles", "set-roles", "ann admin"),
         ] {

@@ -1,28 +1,8 @@
-//! Options and value parsers shared by several commands.
+//! Value parsers shared by several commands.
 
-use clap::{
-    Args,
-    builder::{PathBufValueParser, TypedValueParser},
-};
+use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::path::PathBuf;
-use tollgate_client::ServerAddress;
 use tollgate_config::units;
-
-/// The `--server` option.
-#[derive(Args, Clone)]
-pub(super) struct Server {
-    /// Address of the server's VoltDB port
-    #[arg(long, short, value_name = "HOST[:PORT]", default_value = "127.0.0.1:21212")]
-    pub(super) server: ServerAddress,
-}
-
-/// The `--http` option.
-#[derive(Args, Clone)]
-pub(super) struct Http {
-    /// Address of the server's HTTP port
-    #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:8080")]
-    pub(super) http: ServerAddress,
-}
 
 /// Upper bound on numeric options, which prevents overflow in time arithmetic.
 const NUMBER_MAX: f64 = 1e9;

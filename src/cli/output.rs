@@ -20,6 +20,7 @@ use tracing_subscriber::{
     field::MakeExt as _,
     fmt::{FormatFields, format},
 };
+use unicode_width::UnicodeWidthStr;
 
 /// Returns the name this program was invoked with, which differs for custom binaries.
 pub(super) fn program() -> String {
@@ -38,11 +39,11 @@ pub(super) fn print_line(text: &str) -> Result<()> {
 
 /// Prints one line of JSON. Invisible characters are written as JSON escapes, which preserves the value.
 pub(super) fn print_json(json: &Json) -> Result<()> {
-    write_line(&json_line(json))
+    write_line(&escape_json(&json.to_string()))
 }
 
-fn json_line(json: &Json) -> String {
-    let text = json.to_string();
+/// Escapes the invisible characters in one line of JSON.
+pub(super) fn escape_json(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {
         if is_hidden(c) {
@@ -67,6 +68,11 @@ pub(super) fn print_error(error: &str) {
     let lines: Vec<Cow<'_, str>> = error.lines().map(|line| sanitized(line.trim())).collect();
     // There is nowhere to report a failure of stderr.
     let _ = logging::Stderr.write_all(format!("error: {}\n", lines.join("\n  ")).as_bytes());
+}
+
+/// Prints a warning to standard error.
+pub(super) fn print_warning(warning: &str) {
+    eprintln!("warning: {}", sanitized(warning));
 }
 
 /// Returns a formatter that escapes the fields of log lines.
@@ -134,13 +140,13 @@ impl Grid {
 
     pub(super) fn render(&self) -> String {
         let lines = || std::iter::once(&self.headings).chain(&self.rows);
-        let width = |column: usize| lines().map(|line| line[column].chars().count()).max().unwrap_or(0);
+        let width = |column: usize| lines().map(|line| line[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
         let mut out = String::new();
         for line in lines() {
             let mut text = String::new();
             for ((cell, width), right) in line.iter().zip(&widths).zip(&self.right) {
-                let padding = " ".repeat(width - cell.chars().count());
+                let padding = " ".repeat(width - cell.width());
                 let parts = if *right { [&padding, cell.as_str()] } else { [cell.as_str(), &padding] };
                 text.push_str(parts[0]);
                 text.push_str(parts[1]);
@@ -282,6 +288,15 @@ mod tests {
     }
 
     #[test]
+    fn columns_are_aligned_by_display_width() {
+        let mut grid = Grid::new(&["駅", ">n"]);
+        for name in ["東京駅", "Zoe\u{308}", "👩\u{200d}🚀"] {
+            grid.row(vec![name.to_string(), "円".to_string()]);
+        }
+        assert_eq!(grid.render(), "駅       n\n東京駅  円\nZoe\u{308}     円\n👩\u{200d}🚀      円\n");
+    }
+
+    #[test]
     fn tables_as_json() {
         let json = table_json(&sample_table());
         assert_eq!(json["columns"][1], json!({ "name": "FARE", "type": "SMALLINT" }));
@@ -302,7 +317,7 @@ mod tests {
         let columns = vec![(HOSTILE.to_string(), code::STRING)];
         let table = ResultTable { columns, rows: vec![vec![Value::Varchar(HOSTILE.to_string())]] };
         assert!(!table_text(&table).contains(|c| c != '\n' && is_hidden(c)));
-        let line = json_line(&table_json(&table));
+        let line = escape_json(&table_json(&table).to_string());
         assert!(!line.contains(is_hidden) && line.contains("\\u009b2J"), "{line}");
         assert_eq!(serde_json::from_str::<Json>(&line).unwrap(), table_json(&table));
     }

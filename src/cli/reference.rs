@@ -13,6 +13,9 @@ const INTRODUCTION: &str = "\
 Every command accepts `--help`, and `tollgate --version` prints the version. The exit code is 0 on success,
 1 if the operation failed and 2 for a usage error. The `demo`, `simulate` and `replay` commands require the
 Cargo feature `demo`, which is enabled by default.
+
+Client commands [connect to the node](../operations/server.md#connecting-from-the-command-line) that `--url`
+or `TOLLGATE_URL` names.
 ";
 
 /// Adds the final period that clap's help strings omit.
@@ -41,7 +44,7 @@ fn argument_row(argument: &Arg) -> (String, String) {
         Some((text, default)) => format!("{} Default: {}.", sentence(text), default.trim_end_matches(']')),
         None => sentence(&help),
     };
-    if argument.get_action().takes_values() {
+    if argument.get_action().takes_values() && !argument.is_hide_possible_values_set() {
         for value in argument.get_possible_values() {
             let meaning = sentence(&value.get_help().unwrap().to_string());
             description.push_str(&format!(" `{}`: {meaning}", value.get_name()));

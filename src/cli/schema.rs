@@ -1,7 +1,8 @@
 //! `tollgate schema`: prints a server's schema, compares it with a DDL file and applies the difference.
 
 use super::{
-    options::{self, Server},
+    node::VoltPort,
+    options,
     output::{print_line, sanitized},
     source::schema_file,
     sql::fetch_schema,
@@ -31,7 +32,7 @@ Examples:
 #[derive(Subcommand)]
 enum Command {
     /// Print the server's schema as DDL
-    Show(Server),
+    Show(VoltPort),
     /// Print the statements that `apply` would run; exits with code 1 if there are any
     Diff(Comparison),
     /// Migrate the server to the file's schema in one atomic change
@@ -47,22 +48,22 @@ struct Comparison {
     #[arg(long)]
     drop: bool,
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
 }
 
 impl Schema {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.command {
             Command::Show(server) => {
-                print_line(ddl::render(&fetch_schema(&mut Connection::open(&server.server)?)?).trim_end())?;
+                print_line(ddl::render(&fetch_schema(&mut server.connect()?)?).trim_end())?;
             }
             Command::Diff(comparison) => {
-                if comparison.statements(&mut Connection::open(&comparison.server.server)?)?.is_some() {
+                if comparison.statements(&mut comparison.server.connect()?)?.is_some() {
                     return Ok(ExitCode::FAILURE);
                 }
             }
             Command::Apply(comparison) => {
-                let mut connection = Connection::open(&comparison.server.server)?;
+                let mut connection = comparison.server.connect()?;
                 if let Some(text) = comparison.statements(&mut connection)? {
                     let response = connection.call("@AdHoc", &[text.as_str().into()])?;
                     ensure!(response.is_success(), "schema not changed: {}", response.status_text);

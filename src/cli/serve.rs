@@ -1,21 +1,19 @@
 //! `tollgate serve`: loads the configuration and runs a server until SIGINT or SIGTERM.
 
-use super::{options, output::log_fields, program::Program};
+use super::{logging::start_logging, options, program::Program};
 use crate::server::Node;
 use anyhow::{Result, anyhow};
 use clap::Args;
 use std::{
-    io::IsTerminal,
     path::{Path, PathBuf},
     process::ExitCode,
     sync::Arc,
 };
-use tollgate_config::{CompiledSchemas, Config, packs};
+use tollgate_config::{CompiledSchemas, Config, LogFormat, Override, packs};
 use tollgate_node::{peers::joining, runtime::directory};
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::TableDef;
-use tollgate_sys::{logging, stop::StopSignal};
-use tracing_subscriber::EnvFilter;
+use tollgate_sys::stop::StopSignal;
 
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly
 #[derive(Args, Default)]
@@ -47,14 +45,24 @@ pub(super) struct Serve {
     /// Host name or IP address advertised to peers and clients (overrides `cluster.host`)
     #[arg(long)]
     host: Option<String>,
+    /// Log format, `text` or `json` (overrides `log_format`)
+    #[arg(long, value_name = "FORMAT")]
+    log_format: Option<LogFormat>,
 }
 
 const DEFAULT_CONFIG_FILE: &str = "tollgate.toml";
 
 impl Serve {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
-        start_logging("info")?;
-        let config = self.config()?;
+        let config = self.config();
+        let format = config.as_ref().ok().map(|config| config.log_format).or(self.log_format);
+        start_logging("info", format.unwrap_or_else(|| LogFormat::of_invalid_config(self.file())))?;
+        let mut config = config?;
+        // A misspelled variable can be the reason that the node never finds its cluster, so warn first.
+        config.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
+        for Override { key, variable } in &config.overrides {
+            tracing::info!(%key, %variable, "the environment overrides a configuration key");
+        }
         let stop = StopSignal::on_signals()?;
         let mut candidates = candidate_registries(program, &config)?;
         let Some(index) = joining::wait_for_cluster(&config, &candidates, &stop)? else {
@@ -67,13 +75,14 @@ impl Serve {
         Ok(ExitCode::SUCCESS)
     }
 
+    fn file(&self) -> Option<&Path> {
+        self.config.as_deref().or(Some(Path::new(DEFAULT_CONFIG_FILE)).filter(|file| file.exists()))
+    }
+
+    /// Returns the configuration. Options override the environment, which overrides the file.
     pub(super) fn config(&self) -> Result<Config> {
-        let default_file = PathBuf::from(DEFAULT_CONFIG_FILE);
-        let file = self.config.as_ref().or_else(|| default_file.exists().then_some(&default_file));
-        let mut config = match file {
-            Some(path) => Config::read(path)?,
-            None => Config { compiled_schemas: CompiledSchemas::Auto, ..Config::default() },
-        };
+        let file = self.file();
+        let mut config = Config::load(file)?;
         if let Some(data_dir) = &self.data_dir {
             config.data_dir.clone_from(data_dir);
         }
@@ -93,6 +102,16 @@ impl Serve {
         }
         config.cluster.name = self.name.clone().unwrap_or(config.cluster.name);
         config.cluster.host = self.host.clone().unwrap_or(config.cluster.host);
+        config.log_format = self.log_format.unwrap_or(config.log_format);
+        let options = [
+            ("data_dir", self.data_dir.is_some()),
+            ("create_data_dir", self.create),
+            ("cluster.name", self.name.is_some()),
+            ("cluster.host", self.host.is_some()),
+            ("log_format", self.log_format.is_some()),
+        ];
+        config.overrides.retain(|item| !options.contains(&(item.key.as_str(), true)));
+        config.check_cluster().map_err(|error| config.name_variables(error))?;
         Ok(config)
     }
 }
@@ -149,17 +168,6 @@ pub(super) fn with_packs(registry: Registry, directories: &[PathBuf]) -> Result<
 fn is_missing_beside(data_dir: &Path, file: &Path) -> bool {
     let parent = |path: &Path| std::path::absolute(path).ok()?.parent()?.canonicalize().ok();
     !data_dir.exists() && parent(data_dir).is_some_and(|directory| parent(file) == Some(directory))
-}
-
-/// Starts logging to standard error at `level`, unless `RUST_LOG` overrides it.
-pub(super) fn start_logging(level: &str) -> Result<()> {
-    logging::start()?;
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new(level));
-    let logging = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| logging::Stderr);
-    let logging = logging.fmt_fields(log_fields());
-    // A caller of `tollgate::main` may already have installed a subscriber.
-    let _ = logging.with_ansi(std::io::stderr().is_terminal()).try_init();
-    Ok(())
 }
 
 #[cfg(test)]

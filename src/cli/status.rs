@@ -1,6 +1,9 @@
 //! `tollgate status`: combines a node's HTTP health check with the statistics from its VoltDB port.
 
-use super::output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json};
+use super::{
+    node::{DifferentNodes, VoltPort},
+    output::{Grid, bytes_text, duration_text, grouped, print_json, print_line, table_json},
+};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use serde_json::{Map, Value as Json};
@@ -13,20 +16,14 @@ use tollgate_services::status::identity::host_id;
 #[derive(Args)]
 #[command(after_help = NOTES)]
 pub(super) struct Status {
-    /// Address of the node's VoltDB port
-    #[arg(long, short, value_name = "HOST[:PORT]")]
-    server: Option<ServerAddress>,
-    /// Address of the node's HTTP port
-    #[arg(long, value_name = "HOST[:PORT]")]
-    http: Option<ServerAddress>,
+    #[command(flatten)]
+    server: VoltPort,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
 }
 
 const NOTES: &str = "\
-Select the node with --http or --server. Its other port is discovered automatically.
-The default is --http 127.0.0.1:8080.
 The first line shows the node's state and, if no decisions are being made, the reason.
 The exit code is 0 if decisions are being made or an operator paused them, and 1 otherwise.";
 
@@ -39,17 +36,16 @@ const PAUSED: &str = "paused";
 
 impl Status {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let http = match (&self.http, &self.server) {
-            (Some(http), _) => http.clone(),
-            (None, Some(volt)) => volt.with_port(Overview::read(&mut Connection::open(volt)?)?.http_port),
-            (None, None) => "127.0.0.1:8080".parse()?,
+        let http = match self.server.direct() {
+            Some(volt) => volt.with_port(Overview::read(&mut Connection::open(volt)?)?.http_port),
+            None => self.server.url.address()?.clone(),
         };
         let health = get_json(&http, "/api/v1/health")?;
         // The VoltDB port is not open during recovery.
         let report = (health["status"] != RECOVERING).then(|| self.report(&http)).transpose();
         let is_other_node = report.as_ref().is_err_and(|error| error.is::<DifferentNodes>());
         // The named node's health is useful even if its statistics are unavailable.
-        if self.http.is_some() || !is_other_node {
+        if self.server.direct().is_none() || !is_other_node {
             self.print(&http, &health, report.as_ref().ok().and_then(Option::as_ref))?;
         }
         report?;
@@ -62,8 +58,9 @@ impl Status {
     fn report(&self, http: &ServerAddress) -> Result<Report> {
         let status = get_json(http, "/api/v1/status")?;
         let listen = status["listen"]["volt"].as_str().and_then(|text| text.parse::<SocketAddr>().ok());
-        let volt = self.server.clone().or(listen.map(|listen| http.with_port(listen.port())));
-        let volt = volt.with_context(|| format!("{http} does not report its VoltDB port; pass --server"))?;
+        let volt = self.server.explicit(http).or(listen.map(|listen| http.with_port(listen.port())));
+        let volt =
+            volt.with_context(|| format!("{http} does not report its VoltDB port; pass --volt-address"))?;
         let mut connection = Connection::open(&volt)?;
         let overview = Overview::read(&mut connection)?;
         ensure!(overview.is_same_node(&status), DifferentNodes { http: http.clone(), volt });
@@ -88,15 +85,6 @@ impl Status {
 struct Report {
     statistics: BTreeMap<&'static str, ResultTable>,
     catalog: ResultTable,
-}
-
-/// The error for HTTP and VoltDB ports that belong to different nodes, which can happen behind port
-/// forwarding.
-#[derive(Debug, thiserror::Error)]
-#[error("{http} and {volt} are different nodes; pass the ports of one node with --http and --server")]
-struct DifferentNodes {
-    http: ServerAddress,
-    volt: ServerAddress,
 }
 
 /// The identity of the node behind a VoltDB connection.
@@ -155,6 +143,7 @@ fn call_system(connection: &mut Connection, procedure: &str, parameters: &[&str]
 
 fn get_json(server: &ServerAddress, path: &str) -> Result<Json> {
     let response = http::get(server, path)?;
+    ensure!(!(300..500).contains(&response.status), "{server}: {}", response.error_message());
     serde_json::from_slice(&response.body)
         .with_context(|| format!("HTTP status {} without JSON", response.status))
 }
@@ -211,7 +200,7 @@ fn details(health: &Json, parts: &mut Vec<String>) {
     for (key, value) in health.as_object().into_iter().flatten() {
         match (key.as_str(), value) {
             ("status" | "timestamp" | "timestamp_us" | "writes_refused" | "clock_warning", _)
-            | ("deciding" | "outage" | "progress_problem", _)
+            | ("deciding" | "outage" | "progress_problem" | "node", _)
             | (_, Json::Array(_) | Json::Null) => {}
             ("uptime_s", _) => parts.push(format!("up {}", duration_text(value.as_u64().unwrap_or(0)))),
             (_, Json::Object(_)) => details(value, parts),

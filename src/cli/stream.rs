@@ -1,7 +1,7 @@
 //! `tollgate stream tail`: reads a stream's rows over HTTP and prints them.
 
 use super::{
-    options::Http,
+    node::NodeUrl,
     output::{print_json, print_line, time_text},
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -10,7 +10,6 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json, json};
 use std::{process::ExitCode, time::Duration};
 use tollgate_client::http;
-use tollgate_formats::url;
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sys::{clock, stop::StopSignal};
 
@@ -45,7 +44,7 @@ struct Tail {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    http: Http,
+    url: NodeUrl,
 }
 
 const EXAMPLES: &str = "\
@@ -137,8 +136,8 @@ impl Tail {
         let mut printed = 0;
         while !stop.is_stopped() {
             let path = format!(
-                "/api/v1/streams/{}?partition={partition}&offset={offset}&limit={PAGE_ROWS}",
-                url::escape(&stream.name)
+                "{}?partition={partition}&offset={offset}&limit={PAGE_ROWS}",
+                super::rules::api::path(&["streams", &stream.name])
             );
             let page: Page = self.get(&path)?;
             for row in &page.rows {
@@ -158,7 +157,7 @@ impl Tail {
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
-        let response = http::get(&self.http.http, path)?;
+        let response = http::get(self.url.address()?, path)?;
         if response.status != 200 {
             bail!("the server returned HTTP status {}: {}", response.status, error_text(&response.body));
         }

@@ -124,7 +124,7 @@ impl Node {
         config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
-        config.export.iter().try_for_each(tollgate_services::export::check_features)?;
+        check_features(&config)?;
         let token_key = config.token_key()?;
         tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
         open_files::raise_for_connections(config.limits.connections, limits::EXTRA_CONNECTIONS);
@@ -271,8 +271,15 @@ impl Node {
         threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
         core.replication.send_to_log(log_thread::Request::Stop);
         join(threads.log, deadline);
+        services.tracer.iter().for_each(|tracer| tracer.stop());
         tracing::info!("stopped");
     }
+}
+
+/// Checks that this build has the Cargo features that the configuration requires.
+fn check_features(config: &Config) -> Result<()> {
+    config.export.iter().try_for_each(tollgate_services::export::check_features)?;
+    tollgate_node::traces::check_features(&config.traces)
 }
 
 /// Time limit for stopping the exports, and then again for stopping the rest of the node.

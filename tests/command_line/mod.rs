@@ -1,5 +1,6 @@
 //! End-to-end tests of the CLI: standard output, standard error and exit codes.
 
+mod conventions;
 mod demo;
 mod features;
 mod payments;

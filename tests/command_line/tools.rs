@@ -89,7 +89,7 @@ fn commands_without_server() {
     }
     let outcome = run(directory, &["stream", "tail", "fraud", "--http", "127.0.0.1:1"]);
     assert!(
-        outcome.code == 1 && outcome.err.contains("or specify another address with --http"),
+        outcome.code == 1 && outcome.err.contains("or specify another address with --url"),
         "{outcome:?}"
     );
     let outcome = run(directory, &["backup", "copies", "--http", "127.0.0.1:1"]);

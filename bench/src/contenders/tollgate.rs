@@ -75,8 +75,7 @@ impl Tollgate {
             let path = options.tollgate_binary.display();
             bail!("{path} not found; run `cargo build --release` or pass --tollgate");
         };
-        let version =
-            Command::new(&binary).arg("--version").output().context("reading the Tollgate version")?;
+        let version = Command::new(&binary).arg("-V").output().context("reading the Tollgate version")?;
         let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
         let directory = tempfile::Builder::new().prefix("bench-tollgate-").tempdir_in(&options.directory)?;
         let volt = SocketAddr::from((Ipv4Addr::LOCALHOST, free_port()?));

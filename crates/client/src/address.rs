@@ -1,6 +1,8 @@
-//! Server addresses of the form `host`, `host:port` or `[::1]:port`.
+//! Server addresses of the form `host`, `host:port` or `[::1]:port`, and node URLs.
 
+use crate::ClientError;
 use std::{fmt, net::SocketAddr, str::FromStr};
+use tollgate_sys::http_client::Url;
 
 /// Default port of the VoltDB protocol.
 pub const VOLT_PORT: u16 = 21212;
@@ -12,6 +14,10 @@ pub const HTTP_PORT: u16 = 8080;
 pub struct ServerAddress {
     host: String,
     port: Option<u16>,
+    /// Whether to use TLS, if a URL's scheme has determined it.
+    pub(crate) tls: Option<bool>,
+    /// The path under which a reverse proxy serves the HTTP API, without a trailing slash.
+    path_prefix: String,
 }
 
 /// The error for a string that is not a valid server address.
@@ -20,6 +26,50 @@ pub struct ServerAddress {
 pub struct AddressError(String);
 
 impl ServerAddress {
+    fn new(host: &str, port: Option<u16>) -> ServerAddress {
+        ServerAddress { host: host.to_string(), port, tls: None, path_prefix: String::new() }
+    }
+
+    /// Parses the URL of a node's HTTP port. Without a scheme, the port defaults to 8080.
+    ///
+    /// # Errors
+    ///
+    /// Returns the rest of a sentence about the URL. It omits the text, which may contain a password.
+    pub fn from_url(text: &str) -> Result<ServerAddress, String> {
+        if text.contains('@') {
+            return Err(
+                "must not contain a user name or password; set TOLLGATE_USER and TOLLGATE_PASSWORD".into()
+            );
+        }
+        let Some((scheme, rest)) = text.split_once("://") else {
+            let address =
+                text.parse::<ServerAddress>().map_err(|_| "is not a valid URL; expected http://HOST:PORT")?;
+            return Ok(address.with_default_port(HTTP_PORT));
+        };
+        let url = format!("{}://{rest}", scheme.to_lowercase())
+            .parse::<Url>()
+            .map_err(|error| error.to_string())?;
+        if !url.query.is_empty() {
+            return Err("must not have a query string".into());
+        }
+        Ok(ServerAddress {
+            tls: Some(url.is_https),
+            path_prefix: url.path.trim_end_matches('/').to_string(),
+            ..ServerAddress::new(url.host.trim_matches(['[', ']']), Some(url.port))
+        })
+    }
+
+    pub(crate) fn to_url(&self, is_https: bool) -> Result<Url, ClientError> {
+        let scheme = if is_https { "https" } else { "http" };
+        let url = format!("{scheme}://{}{}", self.with_default_port(HTTP_PORT), self.path_prefix);
+        url.parse().map_err(|error| ClientError::InvalidRequest(format!("the address {error}")))
+    }
+
+    /// Returns a copy of this address that uses TLS if and only if `other` does.
+    pub fn with_tls_of(&self, other: &ServerAddress) -> ServerAddress {
+        ServerAddress { tls: other.tls, ..self.clone() }
+    }
+
     /// Returns the host. An IPv6 address is returned without brackets.
     pub fn host(&self) -> &str {
         &self.host
@@ -32,12 +82,12 @@ impl ServerAddress {
 
     /// Returns the same host with another port.
     pub fn with_port(&self, port: u16) -> ServerAddress {
-        ServerAddress { host: self.host.clone(), port: Some(port) }
+        ServerAddress { port: Some(port), ..self.clone() }
     }
 
     /// Returns a copy of this address that uses port `default` if none was specified.
     pub fn with_default_port(&self, default: u16) -> ServerAddress {
-        ServerAddress { host: self.host.clone(), port: Some(self.port_or(default)) }
+        self.with_port(self.port_or(default))
     }
 }
 
@@ -65,13 +115,13 @@ impl FromStr for ServerAddress {
         if host.is_empty() || host.contains(char::is_whitespace) || host.contains('/') {
             return Err(invalid());
         }
-        Ok(ServerAddress { host: host.to_string(), port })
+        Ok(ServerAddress::new(host, port))
     }
 }
 
 impl From<SocketAddr> for ServerAddress {
     fn from(address: SocketAddr) -> ServerAddress {
-        ServerAddress { host: address.ip().to_string(), port: Some(address.port()) }
+        ServerAddress::new(&address.ip().to_string(), Some(address.port()))
     }
 }
 
@@ -104,6 +154,23 @@ mod tests {
             "[::1]".parse::<ServerAddress>().expect("a bracketed address without a port").host(),
             "::1"
         );
+    }
+
+    #[test]
+    fn urls_determine_tls_port_and_path() {
+        for (text, tls, expected) in [
+            ("gate", None, "http://gate:8080"),
+            ("HTTP://[::1]:1/", Some(false), "http://[::1]:1"),
+            ("https://gate/risk/", Some(true), "http://gate:443/risk"),
+        ] {
+            let address = ServerAddress::from_url(text).unwrap();
+            assert_eq!((address.tls, address.to_url(false).unwrap().to_string().as_str()), (tls, expected));
+        }
+        for invalid in
+            ["", "tcp://gate:1", "http://", "http://gate:70000", "http://gate?secret", "a:secret@gate"]
+        {
+            assert!(!ServerAddress::from_url(invalid).unwrap_err().contains("secret"));
+        }
     }
 
     #[test]

@@ -13,10 +13,19 @@ use tollgate_schema::{
     value::Value,
 };
 
+/// The identity that a node reports at login.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeId {
+    /// The creation time of the database, which all members of a cluster share.
+    pub cluster_start_ms: i64,
+    pub host_id: i32,
+}
+
 /// An authenticated connection to the VoltDB port.
 pub struct Connection {
     stream: Channel,
     server: ServerAddress,
+    node: NodeId,
     frames: FrameBuffer,
     request: Vec<u8>,
     parameters: Vec<u8>,
@@ -31,14 +40,26 @@ impl Connection {
 
     /// Connects and logs in with the given credentials.
     pub fn open_as(server: &ServerAddress, credentials: &Credentials) -> Result<Connection, ClientError> {
-        let (stream, server) = socket::log_in(server, credentials)?;
+        let (stream, server, node) = socket::log_in(server, credentials)?;
         let frames = FrameBuffer::new(FRAME_BYTES_MAX);
-        Ok(Connection { stream, server, frames, request: Vec::new(), parameters: Vec::new(), next_handle: 1 })
+        Ok(Connection {
+            stream,
+            server,
+            node,
+            frames,
+            request: Vec::new(),
+            parameters: Vec::new(),
+            next_handle: 1,
+        })
     }
 
     /// Returns the server's address, including the port.
     pub fn server(&self) -> &ServerAddress {
         &self.server
+    }
+
+    pub fn node(&self) -> NodeId {
+        self.node
     }
 
     /// Returns a closure that lets another thread shut down the connection. The server then cancels the
@@ -164,7 +185,7 @@ mod tests {
             text,
             format!(
                 "no server is listening on {free}; start one with `tollgate serve`, or specify another \
-                 address with --server"
+                 address with --url"
             )
         );
     }

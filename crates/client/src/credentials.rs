@@ -1,33 +1,33 @@
 //! Client credentials and TLS settings. They are read from environment variables because command-line
 //! arguments are visible to all users of a machine.
 
-use crate::ClientError;
+use crate::{ClientError, ServerAddress};
 use std::{env, path::PathBuf, sync::Arc};
-use tollgate_sys::{password::Password, tls};
+use tollgate_sys::{http_client, password::Password, tls};
+
+/// An API key has the form `tgk_NAME_SECRET`, and is the password of the user `api-key/NAME`.
+const KEY_PREFIX: &str = "tgk_";
+const KEY_USER_PREFIX: &str = "api-key/";
 
 /// Login and TLS settings. The default is an anonymous user without TLS.
 #[derive(Clone, Default)]
 pub struct Credentials {
     pub user: String,
     pub password: String,
-    /// A PEM file with the CA certificates used to verify the server. Setting it enables TLS.
+    /// A PEM file with the CA certificates used to verify the server, instead of the system trust store.
     pub ca_file: Option<PathBuf>,
     /// PEM files with the client certificate and its private key, for mutual TLS.
     pub certificate: Option<(PathBuf, PathBuf)>,
 }
 
 impl Credentials {
-    /// Reads `TOLLGATE_USER`, `TOLLGATE_PASSWORD`, `TOLLGATE_PASSWORD_FILE`, `TOLLGATE_CA_FILE`,
-    /// `TOLLGATE_CERTIFICATE_FILE` and `TOLLGATE_KEY_FILE`. The password file overrides `TOLLGATE_PASSWORD`.
+    /// Reads `TOLLGATE_API_KEY`, or else `TOLLGATE_USER` and `TOLLGATE_PASSWORD`, and the TLS settings
+    /// `TOLLGATE_CA_FILE`, `TOLLGATE_CERTIFICATE_FILE` and `TOLLGATE_KEY_FILE`.
     ///
     /// # Errors
     ///
-    /// Fails if the password file cannot be read or the client certificate settings are incomplete.
+    /// Fails if a secret is unreadable or malformed, or the client certificate settings are incomplete.
     pub fn from_env() -> Result<Credentials, ClientError> {
-        let file = |name| env::var_os(name).filter(|file| !file.is_empty()).map(PathBuf::from);
-        let password = Password::read(&file("TOLLGATE_PASSWORD_FILE").unwrap_or_default());
-        let password = password
-            .map_err(|error| ClientError::Credentials(format!("TOLLGATE_PASSWORD_FILE: {error:#}")))?;
         let ca_file = file("TOLLGATE_CA_FILE");
         let certificate = match (file("TOLLGATE_CERTIFICATE_FILE"), file("TOLLGATE_KEY_FILE")) {
             (None, None) => None,
@@ -38,20 +38,62 @@ impl Credentials {
                 return Err(ClientError::Credentials(text.to_string()));
             }
         };
-        let password = password.map(|password| password.reveal().to_string());
-        Ok(Credentials {
-            user: env::var("TOLLGATE_USER").unwrap_or_default(),
-            password: password.or_else(|| env::var("TOLLGATE_PASSWORD").ok()).unwrap_or_default(),
-            ca_file,
-            certificate,
-        })
+        let (user, password) = match secret("TOLLGATE_API_KEY")?.trim() {
+            "" => (env::var("TOLLGATE_USER").unwrap_or_default(), secret("TOLLGATE_PASSWORD")?),
+            key => (user_of_key(key)?, key.to_string()),
+        };
+        Ok(Credentials { user, password, ca_file, certificate })
     }
 
-    pub(crate) fn tls(&self) -> Result<Option<Arc<rustls::ClientConfig>>, ClientError> {
-        let config = self.ca_file.as_deref().map(|ca_file| match &self.certificate {
-            Some((certificate, key)) => tls::mutual_client_config(ca_file, certificate, key),
-            None => tls::client_config(ca_file),
-        });
-        config.transpose().map_err(|error| ClientError::Credentials(error.to_string()))
+    pub(crate) fn is_api_key(&self) -> bool {
+        self.user.starts_with(KEY_USER_PREFIX)
+    }
+
+    /// Returns whether connections to `server` use TLS. Without a URL scheme, a CA file enables it.
+    pub fn uses_tls(&self, server: &ServerAddress) -> bool {
+        server.tls.unwrap_or(self.ca_file.is_some())
+    }
+
+    pub(crate) fn tls(
+        &self,
+        server: &ServerAddress,
+    ) -> Result<Option<Arc<rustls::ClientConfig>>, ClientError> {
+        if !self.uses_tls(server) {
+            return Ok(None);
+        }
+        let config = match (&self.ca_file, &self.certificate) {
+            (Some(ca_file), Some((certificate, key))) => {
+                tls::mutual_client_config(ca_file, certificate, key).map_err(invalid)?
+            }
+            (Some(ca_file), None) => tls::client_config(ca_file).map_err(invalid)?,
+            (None, _) => Arc::new(http_client::default_tls(&server.to_url(true)?).map_err(invalid)?),
+        };
+        Ok(Some(config))
+    }
+}
+
+fn invalid(reason: impl ToString) -> ClientError {
+    ClientError::Credentials(reason.to_string())
+}
+
+fn file(variable: &str) -> Option<PathBuf> {
+    env::var_os(variable).filter(|file| !file.is_empty()).map(PathBuf::from)
+}
+
+/// Reads a secret from the file that `<variable>_FILE` names, or else from the variable itself.
+fn secret(variable: &str) -> Result<String, ClientError> {
+    match Password::read(&file(&format!("{variable}_FILE")).unwrap_or_default()) {
+        Ok(Some(secret)) => Ok(secret.reveal().to_string()),
+        Ok(None) => Ok(env::var(variable).unwrap_or_default()),
+        Err(error) => Err(invalid(format!("{variable}_FILE: {error:#}"))),
+    }
+}
+
+fn user_of_key(key: &str) -> Result<String, ClientError> {
+    match key.strip_prefix(KEY_PREFIX).and_then(|rest| rest.rsplit_once('_')) {
+        Some((name, _)) if key.bytes().all(|byte| byte.is_ascii_graphic()) => {
+            Ok(format!("{KEY_USER_PREFIX}{name}"))
+        }
+        _ => Err(invalid(format!("TOLLGATE_API_KEY is not an API key; expected {KEY_PREFIX}NAME_SECRET"))),
     }
 }

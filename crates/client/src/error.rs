@@ -11,9 +11,9 @@ use tollgate_schema::codec::{CodecError, frame::FrameError, response::ResponseEr
 pub enum ClientError {
     #[error(
         "no server is listening on {server}; start one with `tollgate serve`, or specify another address \
-         with {option}"
+         with --url"
     )]
-    ConnectionRefused { server: ServerAddress, option: &'static str },
+    ConnectionRefused { server: ServerAddress },
     #[error("cannot resolve {server}: {error}")]
     UnknownHost { server: ServerAddress, error: io::Error },
     #[error("cannot connect to {server}: {error}")]
@@ -45,7 +45,8 @@ pub enum ClientError {
 fn login_hint(failure: LoginFailure) -> &'static str {
     match failure {
         LoginFailure::Authentication => {
-            "; set TOLLGATE_USER and TOLLGATE_PASSWORD (repeated failures lock the user out temporarily)"
+            "; set TOLLGATE_USER and TOLLGATE_PASSWORD (repeated failures lock the user out temporarily), \
+             or a valid TOLLGATE_API_KEY"
         }
         LoginFailure::TlsRequired => {
             "; set TOLLGATE_CA_FILE to the CA certificate that signed the server's certificate"

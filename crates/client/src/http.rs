@@ -28,6 +28,11 @@ pub struct HttpResponse {
 }
 
 impl HttpResponse {
+    /// Returns the API's error message, or else the status code.
+    pub fn error_message(&self) -> String {
+        self.error_field("message").unwrap_or_else(|| format!("HTTP status {}", self.status))
+    }
+
     /// Returns a field of the API's error object, if the body contains one.
     fn error_field(&self, name: &str) -> Option<String> {
         let body: serde_json::Value = serde_json::from_slice(&self.body).ok()?;
@@ -92,11 +97,18 @@ pub struct HttpClient {
 impl HttpClient {
     /// Creates a client without connecting. The port defaults to 8080.
     pub fn new(server: &ServerAddress, credentials: &Credentials) -> Result<HttpClient, ClientError> {
-        let (server, tls) = (server.with_default_port(HTTP_PORT), credentials.tls()?);
-        let scheme = if tls.is_some() { "https" } else { "http" };
-        let base = format!("{scheme}://{server}").parse::<Url>();
-        let base = base.map_err(|error| ClientError::InvalidRequest(format!("the address {error}")))?;
-        let client = http_client::blocking_client(&base, tls.as_deref(), READ_TIMEOUT)
+        HttpClient::with_timeout(server, credentials, READ_TIMEOUT)
+    }
+
+    /// Like [`HttpClient::new`], with a timeout for the response headers and for each read of the body.
+    pub fn with_timeout(
+        server: &ServerAddress,
+        credentials: &Credentials,
+        timeout: Duration,
+    ) -> Result<HttpClient, ClientError> {
+        let (server, tls) = (server.with_default_port(HTTP_PORT), credentials.tls(server)?);
+        let base = server.to_url(tls.is_some())?;
+        let client = http_client::blocking_client(&base, tls.as_deref(), timeout)
             .map_err(|error| ClientError::Unreachable { server: server.clone(), error })?;
         Ok(HttpClient { client, server, base, credentials: credentials.clone() })
     }
@@ -117,7 +129,9 @@ impl HttpClient {
         let url = url.map_err(|error| ClientError::InvalidRequest(format!("{}{path} {error}", self.base)))?;
         let method = method.parse().map_err(|_| ClientError::InvalidRequest(format!("method {method:?}")))?;
         let mut request = self.client.request(method, url).header(CONTENT_TYPE, "application/json");
-        if !self.credentials.user.is_empty() {
+        if self.credentials.is_api_key() {
+            request = request.bearer_auth(&self.credentials.password);
+        } else if !self.credentials.user.is_empty() {
             request = request.basic_auth(&self.credentials.user, Some(&self.credentials.password));
         }
         request.body(json.to_vec()).send().map_err(|error| self.classify(error))
@@ -147,7 +161,7 @@ impl HttpClient {
             _ if !is_connect => ClientError::Lost { server, error },
             _ if is_proxy => ClientError::Unreachable { server, error },
             _ if is_dns => ClientError::UnknownHost { server, error },
-            Some(ErrorKind::ConnectionRefused) => ClientError::ConnectionRefused { server, option: "--http" },
+            Some(ErrorKind::ConnectionRefused) => ClientError::ConnectionRefused { server },
             // The operating system never reports these error kinds, so they must come from the TLS handshake.
             Some(ErrorKind::Other | ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
                 if self.base.is_https =>

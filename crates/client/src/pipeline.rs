@@ -81,7 +81,7 @@ impl<T: Send + 'static> Pipeline<T> {
         window: u32,
         on_reply: impl FnMut(T, Reply<'_>) + Send + 'static,
     ) -> Result<Pipeline<T>, ClientError> {
-        let (reading, server) = socket::log_in(server, &Credentials::from_env()?)?;
+        let (reading, server, _) = socket::log_in(server, &Credentials::from_env()?)?;
         let lost = |error| ClientError::Lost { server: server.clone(), error };
         let state = Mutex::new(State { calls: Slots::new(window), ended: None, lost_calls: false });
         let shared = Arc::new(Shared { state, slot_freed: Condvar::new() });

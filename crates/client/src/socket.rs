@@ -1,7 +1,8 @@
 //! Connection setup, login and frame reading on a blocking socket.
 
 use crate::{
-    ClientError, Credentials, ServerAddress, address::VOLT_PORT, channel::Channel, error::Malformed,
+    ClientError, Credentials, ServerAddress, address::VOLT_PORT, channel::Channel, connection::NodeId,
+    error::Malformed,
 };
 use std::{
     io::{self, Read, Write},
@@ -18,9 +19,9 @@ const LOGIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size limit of a login reply. A real one is about 50 bytes, so a larger length indicates another protocol.
 const LOGIN_REPLY_BYTES_MAX: usize = 4096;
 
-/// Connects to the VoltDB port, using TLS if the credentials include a CA file.
+/// Connects to the VoltDB port and performs any TLS handshake.
 fn connect(server: &ServerAddress, credentials: &Credentials) -> Result<Channel, ClientError> {
-    let (tls, socket) = (credentials.tls()?, dial(server)?);
+    let (tls, socket) = (credentials.tls(server)?, dial(server)?);
     let server = server.with_default_port(VOLT_PORT);
     let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(LOGIN_TIMEOUT)));
     tuned.map_err(|error| ClientError::Lost { server: server.clone(), error })?;
@@ -41,20 +42,20 @@ fn dial(server: &ServerAddress) -> Result<TcpStream, ClientError> {
     }
     let server = server.with_default_port(VOLT_PORT);
     Err(match last.kind() {
-        io::ErrorKind::ConnectionRefused => ClientError::ConnectionRefused { server, option: "--server" },
+        io::ErrorKind::ConnectionRefused => ClientError::ConnectionRefused { server },
         _ => ClientError::Unreachable { server, error: last },
     })
 }
 
-/// Connects to the VoltDB port and logs in. Returns the channel and the address including its port.
+/// Connects to the VoltDB port and logs in. Returns the channel, the full address and the node's identity.
 pub(crate) fn log_in(
     server: &ServerAddress,
     credentials: &Credentials,
-) -> Result<(Channel, ServerAddress), ClientError> {
+) -> Result<(Channel, ServerAddress, NodeId), ClientError> {
     let mut stream = connect(server, credentials)?;
     let server = server.with_default_port(VOLT_PORT);
     match exchange_login(&mut stream, &server, credentials) {
-        Ok(()) => Ok((stream, server)),
+        Ok(node) => Ok((stream, server, node)),
         Err(LoginError::Io(error)) if is_timeout(&error) => {
             Err(wrong_protocol(&server, "the login timed out".to_string()))
         }
@@ -82,7 +83,7 @@ fn exchange_login(
     stream: &mut Channel,
     server: &ServerAddress,
     credentials: &Credentials,
-) -> Result<(), LoginError> {
+) -> Result<NodeId, LoginError> {
     let mut request = Vec::new();
     LoginRequest::write(&mut request, &credentials.user, &credentials.password);
     stream.write_all(&request)?;
@@ -92,10 +93,10 @@ fn exchange_login(
         Ok(body) => body,
         Err(error) => return Err(wrong_protocol(error.to_string())),
     };
-    LoginReply::read(body)
+    let LoginReply { cluster_start_ms, host_id, .. } = LoginReply::read(body)
         .map_err(|failure| LoginError::Client(ClientError::Login { server: server.clone(), failure }))?;
     stream.socket().set_read_timeout(None)?;
-    Ok(())
+    Ok(NodeId { cluster_start_ms, host_id })
 }
 
 fn is_timeout(error: &io::Error) -> bool {

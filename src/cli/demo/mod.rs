@@ -18,9 +18,9 @@ mod view;
 mod workload;
 
 use super::{
+    logging::start_logging,
     options,
     output::{grouped, print_json, print_line},
-    serve::start_logging,
 };
 use crate::server::Node;
 use anyhow::{Context, Result};
@@ -128,12 +128,12 @@ impl Demo {
             let Demo { rate, cards, data_dir, seconds, ports, chaos, json, .. } = self;
             return cluster::ClusterDemo { nodes, rate, cards, data_dir, seconds, ports, chaos, json }.run();
         }
-        drive::kafka::credentials()?;
+        drive::kafka::credentials(&"localhost".parse()?)?;
         if let Some(OtherDemo::Payments(payments)) = self.other {
             return payments.run(tollgate_metro::registry());
         }
         // The live table already shows a stalled export, so suppress those warnings.
-        start_logging("warn,tollgate_services::export::stats=error")?;
+        start_logging("warn,tollgate_services::export::stats=error", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;

@@ -5,7 +5,8 @@ use super::{
     workload::{self, Seconds},
 };
 use crate::cli::{
-    options::{self, Server},
+    node::VoltPort,
+    options,
     output::{grouped, print_json, print_line},
 };
 use anyhow::{Result, ensure};
@@ -38,7 +39,7 @@ Stations and trains are created first if they are missing.
 Examples:
   tollgate simulate cards --seconds 10             create the cards, then recharge some
   tollgate simulate trains --rate 10               run trains at ten times real speed
-  tollgate simulate trains --kafka 127.0.0.1:9092  produce events to the topic TRAINTOPIC
+  tollgate simulate trains --kafka                 produce events to the topic TRAINTOPIC
   tollgate simulate riders --rate 20000 --seconds 30
   tollgate simulate riders --rate max --json       send taps as fast as the server responds";
 
@@ -93,7 +94,7 @@ struct RidersCommand {
 #[derive(Args)]
 struct Common {
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
     #[command(flatten)]
     seconds: Seconds,
     /// Maximum in-flight calls
@@ -109,9 +110,19 @@ struct Common {
 
 #[derive(Args)]
 struct KafkaPort {
-    /// Produce records to the server's Kafka port at this address instead of calling the VoltDB port
+    /// Produce records to the Kafka port instead of calling the VoltDB port; the address is discovered if
+    /// omitted
     #[arg(long, value_name = "HOST:PORT")]
-    kafka: Option<String>,
+    kafka: Option<Option<String>>,
+}
+
+impl KafkaPort {
+    fn address(&self, server: &VoltPort) -> Result<Option<String>> {
+        match &self.kafka {
+            Some(None) => Ok(Some(server.kafka_address()?.to_string())),
+            explicit => Ok(explicit.clone().flatten()),
+        }
+    }
 }
 
 #[derive(Args)]
@@ -124,13 +135,14 @@ struct CardCount {
 impl Simulate {
     pub(super) fn run(self) -> Result<ExitCode> {
         let stop = StopSignal::on_signals()?;
+        let server = self.command.common().server.address()?;
         if let Command::Trains(Trains { kafka, .. }) | Command::Cards(Cards { kafka, .. }) = &self.command
             && kafka.kafka.is_some()
         {
-            drive::kafka::credentials()?;
+            drive::kafka::credentials(server)?;
         }
-        workload::require_metro(&self.command.common().server.server)?;
-        drive::line::create(&self.command.common().server.server)?;
+        workload::require_metro(server)?;
+        drive::line::create(server)?;
         let started = clock::now();
         match self.command {
             Command::Trains(command) => command.run(stop, started),
@@ -151,13 +163,13 @@ impl Command {
 }
 
 impl Common {
-    fn drive(&self, stop: Arc<StopSignal>) -> DriverContext {
-        DriverContext {
-            server: self.server.server.clone(),
+    fn drive(&self, stop: Arc<StopSignal>) -> Result<DriverContext> {
+        Ok(DriverContext {
+            server: self.server.address()?.clone(),
             stop,
             end: self.seconds.end(),
             window: self.window,
-        }
+        })
     }
 
     fn random(&self) -> SmallRng {
@@ -200,8 +212,8 @@ fn exit_code(errors: u64) -> ExitCode {
 impl Trains {
     fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let tally = Arc::new(Mutex::new(CallTally::default()));
-        let drive = self.common.drive(stop);
-        let result = match &self.kafka.kafka {
+        let drive = self.common.drive(stop)?;
+        let result = match &self.kafka.address(&self.common.server)? {
             Some(kafka) => drive::kafka::trains(&drive, kafka, self.rate, &tally),
             None => drive::trains::trains(&drive, self.rate, &tally).map_err(Into::into),
         };
@@ -212,7 +224,7 @@ impl Trains {
 impl Cards {
     fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let count = self.cards.cards;
-        let mut drive = self.common.drive(stop);
+        let mut drive = self.common.drive(stop)?;
         create_cards(&drive, count)?;
         if self.create_only {
             return Ok(ExitCode::SUCCESS);
@@ -221,7 +233,7 @@ impl Cards {
         drive.end = self.common.seconds.end();
         let tally = Arc::new(Mutex::new(CallTally::default()));
         let random = self.common.random();
-        let result = match &self.kafka.kafka {
+        let result = match &self.kafka.address(&self.common.server)? {
             Some(kafka) => drive::kafka::recharges(&drive, kafka, self.rate, count, random, &tally),
             None => drive::cards::recharges(&drive, self.rate, count, random, &tally).map_err(Into::into),
         };
@@ -245,13 +257,13 @@ impl RidersCommand {
     fn run(self, stop: Arc<StopSignal>, started: Instant) -> Result<ExitCode> {
         let cards = self.cards.cards;
         ensure!(
-            drive::cards::all_exist(&self.common.server.server, cards)?,
+            drive::cards::all_exist(self.common.server.address()?, cards)?,
             "card {cards} does not exist; create the cards with `tollgate simulate cards --create-only \
              --cards {cards}`, or set --cards to the number of existing cards"
         );
         let tallies = RideTallies::default();
         let riders = Riders::new(cards, self.common.random());
-        let result = drive::riders::riders(&self.common.drive(stop), self.rate, riders, &tallies);
+        let result = drive::riders::riders(&self.common.drive(stop)?, self.rate, riders, &tallies);
         let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
         let seconds = started.elapsed().as_secs_f64();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };

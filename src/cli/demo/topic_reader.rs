@@ -59,7 +59,7 @@ impl TopicReader {
         on_value: impl Fn(&[u8]) + Send + 'static,
     ) -> Result<TopicReader> {
         let failed = || format!("{topic} cannot be read");
-        let mut config = kafka::client_config(kafka)?;
+        let mut config = kafka::client_config(kafka, &kafka.parse()?)?;
         config.set("client.id", "tollgate-demo").set("group.id", group);
         // Commit offsets so that the next run resumes where this one stopped.
         config.set("auto.offset.reset", "earliest").set("session.timeout.ms", "10000");

@@ -10,6 +10,7 @@ use std::time::Instant;
 use tollgate_client::latency::LatencySummary;
 use tollgate_loadgen::simulate::tally::{CallTally, Outcome, TapTally};
 use tollgate_sys::clock;
+use unicode_width::UnicodeWidthStr;
 
 /// The live display and the statistics of its last frame.
 pub(super) struct View {
@@ -146,8 +147,8 @@ impl View {
     }
 }
 
-/// Length at which an alert is truncated to fit the display.
-const ALERT_CHARS_MAX: usize = 100;
+/// Number of columns at which an alert is truncated to fit the display.
+const ALERT_WIDTH_MAX: usize = 100;
 
 impl Frame<'_> {
     fn per_second(&self) -> u64 {
@@ -179,8 +180,10 @@ impl Frame<'_> {
             self.stats.node.memory_text()
         );
         if let Some(last) = &self.fraud_read.last {
-            let alert: String = last.chars().take(ALERT_CHARS_MAX).collect();
-            text.push_str(&format!("\nalert    {}", sanitized(&alert)));
+            let alert = sanitized(last);
+            let mut ends = alert.char_indices();
+            let cut = ends.find(|(at, c)| alert[..at + c.len_utf8()].width() > ALERT_WIDTH_MAX);
+            text.push_str(&format!("\nalert    {}", &alert[..cut.map_or(alert.len(), |(at, _)| at)]));
         }
         if let Some(exported) = &self.stats.exported {
             text.push_str(&format!("\nexport   {}", exported.text()));

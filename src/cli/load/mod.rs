@@ -8,7 +8,8 @@ mod rejects;
 
 use super::{
     csv_reader::{ReadError, Records},
-    options::{self, Server},
+    node::VoltPort,
+    options,
     output::{counted, grouped, print_line, sanitized},
     source::Source,
 };
@@ -28,7 +29,7 @@ use std::{
     time::Duration,
 };
 use tollgate_client::{
-    Connection, Pipeline, Reply,
+    Pipeline, Reply, ServerAddress,
     catalog::{self, DeclaredField, DeclaredTable},
     response::{LOST, reason_of},
 };
@@ -45,7 +46,7 @@ pub(super) struct Load {
     #[arg(value_parser = options::path())]
     file: PathBuf,
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
     /// Stop after more than this many rows have failed
     #[arg(long, value_name = "N", default_value_t = 100)]
     max_errors: u64,
@@ -117,12 +118,17 @@ impl Load {
     }
 
     /// Parses the arguments of the SQL shell's `\import` command.
-    pub(super) fn from_shell_args(words: &[&str], server: &Server) -> Result<Load> {
+    pub(super) fn from_shell_args(words: &[&str], server: &VoltPort) -> Result<Load> {
         let command = Load::augment_args(clap::Command::new("\\import").no_binary_name(true));
         let matches = command.try_get_matches_from(words);
         let matches = matches
             .map_err(|error| anyhow::anyhow!("{}", error.to_string().trim_start_matches("error: ")))?;
-        Ok(Load { server: server.clone(), ..Load::from_arg_matches(&matches)? })
+        let load = Load::from_arg_matches(&matches)?;
+        ensure!(
+            !load.server.has_options(),
+            "\\import uses the shell's node; run `tollgate load` for another node"
+        );
+        Ok(Load { server: server.clone(), ..load })
     }
 
     /// Runs the load with the SQL shell's stop signal. Returns an error if any row fails.
@@ -133,7 +139,7 @@ impl Load {
 
     fn load(&self, stop: &StopSignal) -> Result<ExitCode> {
         let started = clock::now();
-        let mut connection = Connection::open(&self.server.server)?;
+        let mut connection = self.server.connect()?;
         let table = catalog::table(&mut connection, &self.table)?;
         let procedure = format!("{}.{}", table.name, if self.upsert { "upsert" } else { "insert" });
         // Fail early: views have no such procedures, and upsert requires a primary key.
@@ -145,7 +151,8 @@ impl Load {
         ensure!(!is_input, "--rejects must not be the input file");
         let outcome = Outcome { loaded: 0, rejects: Rejects::new(rejects), unavailable: None };
         let outcome = Arc::new(Mutex::new(outcome));
-        let send_result = self.send_rows(input, &procedure, &outcome, stop, &mut progress);
+        let send_result =
+            self.send_rows(connection.server(), input, &procedure, &outcome, stop, &mut progress);
         progress.end();
         let outcome = &mut *outcome.lock();
         outcome.rejects.finish()?;
@@ -210,6 +217,7 @@ impl Load {
 
     fn send_rows(
         &self,
+        server: &ServerAddress,
         mut input: InputRows<'_>,
         procedure: &str,
         outcome: &Shared,
@@ -218,7 +226,7 @@ impl Load {
     ) -> Result<()> {
         let totals = outcome.clone();
         let on_reply = move |row: Row, reply: Reply<'_>| record_reply(&mut totals.lock(), row, &reply);
-        let mut pipeline = Pipeline::open(&self.server.server, self.window, on_reply)?;
+        let mut pipeline = Pipeline::open(server, self.window, on_reply)?;
         let mut rows = 0_u64;
         let read = loop {
             if stop.is_stopped() {

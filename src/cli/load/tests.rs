@@ -73,7 +73,7 @@ fn load(stations: &Stations, text: &str, change: impl FnOnce(&mut Load)) -> (Res
     let mut load = Load {
         table: "stations".to_string(),
         file,
-        server: Server { server: stations.address.clone() },
+        server: VoltPort::at(stations.address.clone()),
         max_errors: 100,
         rejects: Some(rejects.clone()),
         skip: 0,

@@ -1,7 +1,7 @@
 //! The HTTP client, common options and table formatting for commands that use the JSON API.
 
 use crate::cli::{
-    options::Http,
+    node::NodeUrl,
     output::{Grid, print_json, print_line, sanitized},
 };
 use anyhow::{Context, Result, bail};
@@ -15,14 +15,14 @@ use std::{
 };
 use tollgate_client::http;
 
-/// A client for the JSON API, configured by `--http` and `--json`.
+/// A client for the JSON API, configured by `--url` and `--json`.
 #[derive(Args)]
 pub(in crate::cli) struct Api {
     /// Print the server's response as one line of JSON
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    http: Http,
+    url: NodeUrl,
 }
 
 /// The author and reason to record with a change.
@@ -80,17 +80,18 @@ pub(super) fn escape(text: &str) -> String {
 
 impl Api {
     pub(in crate::cli) fn get(&self, path: &str) -> Result<Json> {
-        parse_response(&http::get(&self.http.http, path)?)
+        parse_response(&http::get(self.url.address()?, path)?)
     }
 
     pub(in crate::cli) fn delete(&self, path: &str) -> Result<Json> {
-        parse_response(&http::delete(&self.http.http, path)?)
+        parse_response(&http::delete(self.url.address()?, path)?)
     }
 
     /// Sends a POST request and displays any progress lines that precede the response.
     pub(in crate::cli) fn post(&self, path: &str, body: &Json) -> Result<Json> {
         let bar = progress_bar();
-        for line in BufReader::new(http::post(&self.http.http, path, &serde_json::to_vec(body)?)?).lines() {
+        for line in BufReader::new(http::post(self.url.address()?, path, &serde_json::to_vec(body)?)?).lines()
+        {
             let Ok(line) = serde_json::from_str::<Json>(&line?) else { continue };
             let Some(phase) = line["progress"].as_str() else { return check_error(line) };
             let done = line["done"].as_u64().unwrap_or(0);

@@ -11,7 +11,7 @@ mod terminal;
 
 pub(super) use catalog::fetch_schema;
 
-use super::options::{self, Server};
+use super::{node::VoltPort, options};
 use anyhow::{Context, Result};
 use clap::Args;
 use session::{Output, Session};
@@ -43,7 +43,7 @@ pub(super) struct Sql {
     #[arg(long)]
     keep_going: bool,
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
 }
 
 const EXAMPLES: &str = "\

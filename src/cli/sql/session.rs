@@ -3,8 +3,8 @@
 use super::{
     super::{
         load::Load,
-        options::Server,
-        output::{OutputError, print_error, print_line, sanitized, table_text},
+        node::VoltPort,
+        output::{OutputError, print_error, print_line, print_warning, sanitized, table_text},
         source::resolve_include,
     },
     catalog, files,
@@ -49,7 +49,7 @@ pub(super) enum Output {
 }
 
 pub(super) struct Session {
-    server: Server,
+    server: VoltPort,
     /// `None` after a connection failure. The next statement reconnects.
     connection: Option<Connection>,
     pub(super) output: Output,
@@ -66,9 +66,9 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn open(server: Server) -> Result<Session> {
+    pub(super) fn open(server: VoltPort) -> Result<Session> {
         Ok(Session {
-            connection: Some(Connection::open(&server.server)?),
+            connection: Some(server.connect()?),
             server,
             output: Output::Table,
             is_timing: false,
@@ -82,7 +82,7 @@ impl Session {
     }
 
     fn take_connection(&mut self) -> Result<Connection> {
-        Ok(self.connection.take().map_or_else(|| Connection::open(&self.server.server), Ok)?)
+        self.connection.take().map_or_else(|| self.server.connect(), Ok)
     }
 
     /// Returns a signal that the next Ctrl-C triggers.
@@ -169,7 +169,7 @@ impl Session {
         self.call("@AdHoc", &[Value::from(text.as_str())])?;
         self.has_new_schema = true;
         let file = file.map_or(String::new(), |file| format!("{}: ", file.display()));
-        ddl::warnings(&text).iter().for_each(|warning| warn(&format!("{file}{warning}")));
+        ddl::warnings(&text).iter().for_each(|warning| print_warning(&format!("{file}{warning}")));
         match (&self.output, statements.len()) {
             (Output::Table, 1) => print_line("done"),
             (Output::Table, count) => print_line(&format!("done: {count} statements")),
@@ -187,7 +187,7 @@ impl Session {
             "EXPLAINPROC" => self.call("@ExplainProc", &[rest.into()])?,
             "EXPLAINVIEW" => self.call("@ExplainView", &[rest.into()])?,
             "SET" => {
-                warn("SET is ignored; change server settings in the configuration file");
+                print_warning("SET is ignored; change server settings in the configuration file");
                 return Ok(());
             }
             _ => self.call("@AdHoc", &[piece.text.into()])?,
@@ -250,17 +250,15 @@ impl Session {
             "HELP" | "\\" | "\\H" => print_line(HELP)?,
             "EXIT" | "QUIT" | "\\Q" => self.has_ended = true,
             "LOAD" | "REMOVE" => {
-                warn(&format!("{word} {rest} is ignored; procedures must be written in SQL or Rust"))
+                print_warning(&format!("{word} {rest} is ignored; procedures must be written in SQL or Rust"))
             }
-            "QUERYTIMEOUT" => warn("QUERYTIMEOUT is ignored; the server enforces its own time limit"),
+            "QUERYTIMEOUT" => {
+                print_warning("QUERYTIMEOUT is ignored; the server enforces its own time limit")
+            }
             _ => bail!("unknown command {}; use HELP to list the commands", word.to_lowercase()),
         }
         Ok(())
     }
-}
-
-fn warn(text: &str) {
-    eprintln!("warning: {}", sanitized(text));
 }
 
 /// Splits `text` at whitespace, except inside single quotes.

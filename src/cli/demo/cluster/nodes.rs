@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
     process::{Command, Stdio},
 };
-use tollgate_config::{Config, Listen};
+use tollgate_config::{Config, Listen, VARIABLE_PREFIX};
 use tollgate_node::peers::joining;
 use tollgate_sys::child::ChildProcess;
 
@@ -57,7 +57,12 @@ impl DemoNode {
     pub(super) fn start(&mut self) -> Result<()> {
         let log = File::options().create(true).append(true).open(self.log_path())?;
         let mut command = Command::new(std::env::current_exe()?);
+        // Overrides that are meant for a real server must not redirect the demo to its data or ports.
+        let inherited =
+            std::env::vars_os().filter(|(name, _)| !name.to_string_lossy().starts_with(VARIABLE_PREFIX));
         command
+            .env_clear()
+            .envs(inherited)
             .arg("serve")
             .current_dir(&self.directory)
             .stdin(Stdio::null())

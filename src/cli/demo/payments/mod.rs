@@ -11,9 +11,11 @@ use super::{announce, ports::Ports, topic_reader::TopicReader};
 use crate::{
     cli::{
         demo::workload::{self, Seconds},
+        logging::start_logging,
+        node::URL_VARIABLE,
         options,
         output::{print_json, print_line, program},
-        serve::{start_logging, with_packs},
+        serve::with_packs,
     },
     server::Node,
 };
@@ -80,7 +82,7 @@ const KAFKA_WINDOW: u32 = 10_000;
 
 impl PaymentsDemo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
-        start_logging("warn")?;
+        start_logging("warn", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
@@ -168,7 +170,8 @@ fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> 
 /// Returns instructions for editing and deploying the rules.
 fn deploy_instructions(pack_dir: &Path, http: SocketAddr) -> String {
     let (program, path) = (program(), pack_dir.display());
-    let server = if http.port() == HTTP_PORT { String::new() } else { format!(" --http {http}") };
+    let is_default = http.port() == HTTP_PORT && std::env::var_os(URL_VARIABLE).is_none();
+    let server = if is_default { String::new() } else { format!(" --url http://{http}") };
     format!(
         "the rules are in {path}: edit {path}/assess.toml, then run `{program} rules deploy \
          {path}{server}` in a second terminal\nthe console is at http://{http}/"

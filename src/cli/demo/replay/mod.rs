@@ -6,7 +6,8 @@ mod taps;
 
 use super::{report::Report, workload};
 use crate::cli::{
-    options::{self, Server},
+    node::VoltPort,
+    options,
     output::{grouped, print_json, print_line},
 };
 use anyhow::{Context, Result};
@@ -60,7 +61,7 @@ struct Tfl {
     #[arg(long, value_name = "N", default_value_t = 4096, value_parser = clap::value_parser!(u32).range(1..=65_536))]
     window: u32,
     #[command(flatten)]
-    server: Server,
+    server: VoltPort,
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
@@ -78,7 +79,7 @@ impl Replay {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Command::Tfl(tfl) = self.command;
         let stop = StopSignal::on_signals()?;
-        workload::require_metro(&tfl.server.server)?;
+        workload::require_metro(tfl.server.address()?)?;
         tfl.run(&stop)
     }
 }
@@ -91,7 +92,7 @@ impl Tfl {
         let (survey, truncation) = survey(&self.file)?;
         let known = self.stations.as_deref().map(file::station_names).transpose()?;
         let locations = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
-        let server = &self.server.server;
+        let server = self.server.address()?;
         prepare::stations(server, &locations)?;
         prepare::cards(server, self.window, &survey, start_us)?;
 

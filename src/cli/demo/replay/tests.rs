@@ -43,7 +43,7 @@ fn replay(
         speed: Rate::Max,
         date: "2009-11-01".to_string(),
         window: 64,
-        server: Server { server },
+        server: VoltPort::at(server),
         json: true,
     };
     tfl.run(&StopSignal::default())
@@ -86,7 +86,7 @@ fn rejects_invalid_date() {
         speed: Rate::Max,
         date: "Sunday".to_string(),
         window: 1,
-        server: Server { server: "localhost".parse().unwrap() },
+        server: VoltPort::at("localhost".parse().unwrap()),
         json: false,
     };
     assert!(tfl.run(&StopSignal::default()).unwrap_err().to_string().contains("--date"));

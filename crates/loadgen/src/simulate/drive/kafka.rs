@@ -16,7 +16,7 @@ use rdkafka::{
     types::RDKafkaErrorCode,
 };
 use std::{sync::Arc, time::Instant};
-use tollgate_client::{Credentials, pacer::Pacer};
+use tollgate_client::{Credentials, ServerAddress, pacer::Pacer};
 use tollgate_schema::value::Value;
 use tollgate_sys::clock;
 
@@ -31,29 +31,30 @@ pub fn log(level: RDKafkaLogLevel, facility: &str, message: &str) {
     tracing::debug!(target: "librdkafka", ?level, facility, "{message}");
 }
 
-/// Reads the credentials from the environment.
+/// Reads the credentials for `node` from the environment.
 ///
 /// # Errors
 /// Fails if they require TLS or SCRAM and librdkafka was built without OpenSSL.
-pub fn credentials() -> Result<Credentials> {
+pub fn credentials(node: &ServerAddress) -> Result<Credentials> {
     let credentials = Credentials::from_env()?;
-    if !credentials.user.is_empty() || credentials.ca_file.is_some() {
+    if !credentials.user.is_empty() || credentials.uses_tls(node) {
         let features = ClientConfig::new().create_native_config()?.get("builtin.features")?;
         ensure!(
             features.split(',').any(|feature| feature == "ssl"),
             "the Kafka client in this build does not support SCRAM or TLS; rebuild with `--features \
-             kafka-tls`, or unset TOLLGATE_USER and TOLLGATE_CA_FILE"
+             kafka-tls`, or connect without credentials and TLS"
         );
     }
     Ok(credentials)
 }
 
-/// Returns the librdkafka configuration for the Kafka port at `address` (`host:port`).
-pub fn client_config(address: &str) -> Result<ClientConfig> {
-    let credentials = credentials()?;
+/// Returns the librdkafka configuration for the Kafka port at `address` (`host:port`). It uses TLS if
+/// connections to `node` do.
+pub fn client_config(address: &str, node: &ServerAddress) -> Result<ClientConfig> {
+    let credentials = credentials(node)?;
     let mut config = ClientConfig::new();
     let sasl = if credentials.user.is_empty() { "" } else { "sasl_" };
-    let transport = if credentials.ca_file.is_some() { "ssl" } else { "plaintext" };
+    let transport = if credentials.uses_tls(node) { "ssl" } else { "plaintext" };
     config.set("bootstrap.servers", address).set("security.protocol", format!("{sasl}{transport}"));
     if !credentials.user.is_empty() {
         config.set("sasl.mechanism", "SCRAM-SHA-256");
@@ -104,8 +105,13 @@ struct Sender {
 }
 
 impl Sender {
-    fn open(kafka: &str, window: u32, topic: &'static str, tally: &Arc<Mutex<CallTally>>) -> Result<Sender> {
-        let mut config = client_config(kafka)?;
+    fn open(
+        kafka: &str,
+        drive: &DriverContext,
+        topic: &'static str,
+        tally: &Arc<Mutex<CallTally>>,
+    ) -> Result<Sender> {
+        let (mut config, window) = (client_config(kafka, &drive.server)?, drive.window);
         config.set("client.id", "tollgate-simulator");
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
@@ -138,7 +144,7 @@ impl Sender {
 
 /// Sends train events to the Kafka port at `kafka`. See [`super::trains::trains`].
 pub fn trains(drive: &DriverContext, kafka: &str, speed: f64, tally: &Arc<Mutex<CallTally>>) -> Result<()> {
-    let sender = Sender::open(kafka, drive.window, TRAIN_TOPIC, tally)?;
+    let sender = Sender::open(kafka, drive, TRAIN_TOPIC, tally)?;
     let mut timetable = Timetable::new(speed);
     while let Some(events) = timetable.next(drive) {
         for (event, time_us, due) in events {
@@ -157,7 +163,7 @@ pub fn recharges(
     random: SmallRng,
     tally: &Arc<Mutex<CallTally>>,
 ) -> Result<()> {
-    let sender = Sender::open(kafka, drive.window, RECHARGE_TOPIC, tally)?;
+    let sender = Sender::open(kafka, drive, RECHARGE_TOPIC, tally)?;
     let mut recharges = RechargeSchedule::new(per_second, cards, random);
     while let Some(batch) = recharges.next(drive) {
         for (recharge, due) in batch {
@@ -175,7 +181,7 @@ pub fn payments(
     mut payments: Payments,
     tally: &Arc<Mutex<CallTally>>,
 ) -> Result<()> {
-    let sender = Sender::open(kafka, drive.window, PAYMENT_TOPIC, tally)?;
+    let sender = Sender::open(kafka, drive, PAYMENT_TOPIC, tally)?;
     let (mut pacer, watch) = (Pacer::new(per_second, 0), Stopwatch::start());
     while drive.wait_until(watch.at(pacer.next_us())) {
         let now_us = watch.now_us();

@@ -1,0 +1,221 @@
+//! The options that select a node, shared by all client commands, and the discovery of the node's ports.
+
+use super::output::print_warning;
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use clap::Args;
+use serde::Deserialize;
+use std::{env, net::SocketAddr, str::FromStr, sync::OnceLock, time::Duration};
+use tollgate_client::{
+    Connection, Credentials, ServerAddress,
+    address::{HTTP_PORT, VOLT_PORT},
+    http::{self, HttpClient},
+};
+
+pub(super) const URL_VARIABLE: &str = "TOLLGATE_URL";
+const HEALTH_PATH: &str = "/api/v1/health";
+/// Time after which an unresponsive node in a list is skipped.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The `--url` option.
+#[derive(Args, Clone, Default)]
+pub(super) struct NodeUrl {
+    // Clap does not read the variable, because it would validate it even if `--volt-address` overrides it,
+    // and would echo a password in an invalid URL.
+    /// URL of the node's HTTP port, or a comma-separated list for a cluster [default: `$TOLLGATE_URL`, or
+    /// `http://127.0.0.1:8080`]
+    #[arg(long, alias = "http", value_name = "URL")]
+    url: Option<String>,
+    #[arg(skip)]
+    selected: OnceLock<ServerAddress>,
+}
+
+impl NodeUrl {
+    /// Returns the nodes that the option or the environment names. The list is empty if neither is set.
+    pub(super) fn named(&self) -> Result<Vec<ServerAddress>> {
+        let (source, list) = match (&self.url, env::var_os(URL_VARIABLE)) {
+            (Some(list), _) => ("--url", list.clone()),
+            (None, Some(list)) if !list.is_empty() => (URL_VARIABLE, list.to_string_lossy().into_owned()),
+            (None, _) => return Ok(Vec::new()),
+        };
+        let parse =
+            |url: &str| ServerAddress::from_url(url.trim()).map_err(|reason| anyhow!("{source} {reason}"));
+        list.split(',').map(parse).collect()
+    }
+
+    /// Returns the HTTP address of the node. All requests of a command go to the same node.
+    pub(super) fn address(&self) -> Result<&ServerAddress> {
+        get_or_try(&self.selected, || self.select())
+    }
+
+    /// Returns the first node that is ready, or else the first that responds.
+    fn select(&self) -> Result<ServerAddress> {
+        let nodes = self.named()?;
+        if nodes.len() <= 1 {
+            return Ok(nodes.into_iter().next().unwrap_or_else(|| loopback(HTTP_PORT)));
+        }
+        let (credentials, mut unready) = (Credentials::from_env()?, None);
+        for node in nodes {
+            let client = HttpClient::with_timeout(&node, &credentials, PROBE_TIMEOUT);
+            match client.and_then(|client| client.request("GET", HEALTH_PATH, b"")) {
+                Ok(response) if response.status == 200 => return Ok(node),
+                Ok(response) => {
+                    print_warning(&format!("{node} is not ready ({})", response.error_message()));
+                    unready = unready.or((response.status == 503).then_some(node));
+                }
+                Err(error) => print_warning(&format!("skipping a node: {error}")),
+            }
+        }
+        unready.context("none of the listed nodes is available")
+    }
+}
+
+fn loopback(port: u16) -> ServerAddress {
+    SocketAddr::from(([127, 0, 0, 1], port)).into()
+}
+
+fn get_or_try<T>(cell: &OnceLock<T>, create: impl FnOnce() -> Result<T>) -> Result<&T> {
+    cell.get().map_or_else(|| create().map(|value| cell.get_or_init(|| value)), Ok)
+}
+
+/// An explicit address that replaces port discovery.
+#[derive(Clone)]
+enum PortAddress {
+    /// A port on the URL's host.
+    Port(u16),
+    Full(ServerAddress),
+}
+
+impl FromStr for PortAddress {
+    type Err = anyhow::Error;
+
+    fn from_str(text: &str) -> Result<PortAddress> {
+        Ok(match text.bytes().all(|byte| byte.is_ascii_digit()) {
+            true => PortAddress::Port(text.parse().context("expected a port number up to 65535")?),
+            false => PortAddress::Full(text.parse()?),
+        })
+    }
+}
+
+/// The options of a command that uses the VoltDB port.
+#[derive(Args, Clone, Default)]
+pub(super) struct VoltPort {
+    #[command(flatten)]
+    pub(super) url: NodeUrl,
+    /// Address of the node's VoltDB port, if it is forwarded [default: discovered through the URL]
+    #[arg(long, alias = "server", short_alias = 's', value_name = "[HOST:]PORT")]
+    volt_address: Option<PortAddress>,
+    #[cfg(feature = "demo")]
+    #[arg(skip)]
+    verified: OnceLock<ServerAddress>,
+}
+
+/// The `node` object of the health response, which requires no login.
+#[derive(Deserialize)]
+struct Discovered {
+    cluster_start_ms: i64,
+    host_id: i32,
+    volt_port: u16,
+    #[cfg(feature = "demo")]
+    kafka_port: u16,
+}
+
+fn discover(node: &ServerAddress) -> Result<Discovered> {
+    let response = http::get(node, HEALTH_PATH)?;
+    let health: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+    match (Discovered::deserialize(&health["node"]), health["status"].as_str()) {
+        (Ok(discovered), _) => Ok(discovered),
+        (_, Some("recovering")) => bail!("{node} is recovering its data; retry later"),
+        (_, Some(_)) => bail!(
+            "{node} does not report its ports; upgrade it, or pass --volt-address HOST:PORT instead of --url"
+        ),
+        (_, None) => bail!("{node} did not return a health report: {}", response.error_message()),
+    }
+}
+
+impl VoltPort {
+    #[cfg(test)]
+    pub(super) fn at(address: ServerAddress) -> VoltPort {
+        VoltPort { volt_address: Some(PortAddress::Full(address)), ..VoltPort::default() }
+    }
+
+    /// Returns whether either option was given.
+    pub(super) fn has_options(&self) -> bool {
+        self.url.url.is_some() || self.volt_address.is_some()
+    }
+
+    /// Returns the address if it alone names the node. It then overrides `TOLLGATE_URL`.
+    pub(super) fn direct(&self) -> Option<&ServerAddress> {
+        match (&self.volt_address, &self.url.url) {
+            (Some(PortAddress::Full(address)), None) => Some(address),
+            _ => None,
+        }
+    }
+
+    /// Returns the address given for the VoltDB port of the node at `http`.
+    pub(super) fn explicit(&self, http: &ServerAddress) -> Option<ServerAddress> {
+        self.volt_address.as_ref().map(|address| match address {
+            PortAddress::Port(port) => http.with_port(*port),
+            PortAddress::Full(address) => address.with_tls_of(http),
+        })
+    }
+
+    /// Connects and logs in. Each call selects a node anew, so that a shell can reconnect after a failure.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the port belongs to another database than the URL, which can happen with port forwarding.
+    pub(super) fn connect(&self) -> Result<Connection> {
+        if let Some(address) = self.direct() {
+            return Ok(Connection::open(address)?);
+        }
+        let http = self.url.select()?;
+        let (explicit, is_named) = (self.explicit(&http), !self.url.named()?.is_empty());
+        let node = match discover(&http) {
+            Ok(node) if is_named || explicit.is_none() => node,
+            Err(error) if is_named => return Err(error),
+            // No URL was given, and the default HTTP port may belong to another program.
+            _ => return Ok(Connection::open(&explicit.unwrap_or_else(|| loopback(VOLT_PORT)))?),
+        };
+        let volt = explicit.unwrap_or_else(|| http.with_port(node.volt_port));
+        let connection = Connection::open(&volt).map_err(|error| match error {
+            tollgate_client::ClientError::ConnectionRefused { .. } => anyhow!(
+                "cannot connect to {volt}, the VoltDB port of {http}; check listen.volt, or name a forwarded \
+                 port with --volt-address"
+            ),
+            other => other.into(),
+        })?;
+        let reached = connection.node();
+        ensure!(reached.cluster_start_ms == node.cluster_start_ms, DifferentNodes { http, volt });
+        // This is normal behind a load balancer, and every member forwards calls to the leader.
+        if reached.host_id != node.host_id {
+            print_warning(&format!("{http} and {volt} reached different members of the same cluster"));
+        }
+        Ok(connection)
+    }
+}
+
+#[cfg(feature = "demo")]
+impl VoltPort {
+    /// Returns the address of the VoltDB port, for commands that open several connections.
+    pub(super) fn address(&self) -> Result<&ServerAddress> {
+        self.direct().map_or_else(|| get_or_try(&self.verified, || Ok(self.connect()?.server().clone())), Ok)
+    }
+
+    /// Discovers the address of the Kafka port.
+    pub(super) fn kafka_address(&self) -> Result<ServerAddress> {
+        ensure!(
+            self.volt_address.is_none(),
+            "with --volt-address, pass the Kafka address too: --kafka HOST:PORT"
+        );
+        let http = self.url.address()?;
+        Ok(http.with_port(discover(http)?.kafka_port))
+    }
+}
+
+/// The error for HTTP and VoltDB ports that belong to different nodes.
+#[derive(Debug, thiserror::Error)]
+#[error("{http} and {volt} are different nodes; pass the ports of one node with --url and --volt-address")]
+pub(super) struct DifferentNodes {
+    pub(super) http: ServerAddress,
+    pub(super) volt: ServerAddress,
+}
