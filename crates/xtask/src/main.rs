@@ -1,6 +1,7 @@
 //! Developer commands: checks, compatibility tests and releases. `cargo xtask help` lists them.
 
 mod cargo_test;
+mod deny;
 mod librdkafka;
 mod package;
 mod release;
@@ -17,14 +18,15 @@ usage: cargo xtask COMMAND
 
   check              check formatting, and run Clippy, rustdoc, tidy and the unit tests
   compat [FILTER]    install third-party clients and tools, then run the compatibility tests
-  ci                 run check, `cargo test --workspace` and compat
+  ci                 run check, deny (without advisories), `cargo test --workspace` and compat
+  deny               check the dependencies for advisories, licenses and bans (deny.toml)
   tools              install the tools for compat without running tests
   librdkafka ADDRESS [NUMBER…]
                      run librdkafka's test suite against a server (default: tests/kafka/librdkafka/tests.txt)
   simulate [SEEDS]   run the optimized simulator with one, three and five nodes (default: 10000 seeds each)
-  release            build the server with profile-guided optimization and package it in target/packages
+  release            run deny, then build with profile-guided optimization and package in target/packages
   package [--fast] BINARY [DIRECTORY]
-                     package an existing server binary: archive, .deb, image, chart and SHA256SUMS
+                     package an existing server binary: archive, .deb, image, chart, SBOM and SHA256SUMS
 ";
 
 fn main() -> ExitCode {
@@ -42,6 +44,7 @@ fn main() -> ExitCode {
             tools::install(&mut steps);
             compat(&mut steps, &arguments);
         }
+        "deny" => deny::run(&mut steps, &[]),
         "tools" => tools::install(&mut steps),
         "librdkafka" => librdkafka::run(&mut steps, &arguments),
         "simulate" => {
@@ -62,10 +65,14 @@ fn main() -> ExitCode {
                 ],
             );
         }
-        "release" => release::run(&mut steps),
+        "release" => {
+            deny::run(&mut steps, &[]);
+            release::run(&mut steps);
+        }
         "package" => package::run(&mut steps, &arguments),
         "ci" => {
             tools::install_during(&mut steps, lint);
+            deny::run(&mut steps, &deny::REPRODUCIBLE_CHECKS);
             // This includes the tests of `check`.
             cargo_test::run(&mut steps, "workspace tests", &[]);
             compat(&mut steps, &[]);

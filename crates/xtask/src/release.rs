@@ -94,7 +94,7 @@ fn train(server: &Path, data: &Path) -> Result<()> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
     let (mut node, mut completed) = (demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?, 0);
     while node.try_wait()?.is_none() {
-        let analysis = format!("{} --http {address}", ANALYSES[completed % ANALYSES.len()]);
+        let analysis = format!("{} --url {address}", ANALYSES[completed % ANALYSES.len()]);
         // The command fails while the node is starting or stopping.
         match tollgate(&analysis).output()?.status.success() {
             true => completed += 1,

@@ -52,6 +52,9 @@ const PYARROW: [&str; 6] = [
     "SQLAlchemy==2.1.10",
 ];
 
+/// The OpenAPI client generator and validator for `tests/openapi`.
+const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-validator==0.9.0"];
+
 /// The VoltDB Java client versions: the latest on Maven Central and one from before the Java 17 rewrite.
 /// Their dependencies are in `tests/java/pom.xml`.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
@@ -87,6 +90,10 @@ fn download(steps: &mut Steps<'_>) {
     });
     steps.step("Chromium's driver and axe", |workspace, _| {
         tools_kafka::install_javascript(workspace, "tests/console", "console")
+    });
+    steps.step("OpenAPI validator and client generators", |workspace, _| {
+        install_python(workspace, "openapi-python", &OPENAPI)?;
+        tools_kafka::install_javascript(workspace, "tests/openapi", "openapi-js")
     });
     steps.step("CEL's conformance tests", |workspace, _| install_conformance_tests(workspace));
     tools_kafka::install(steps);

@@ -1,9 +1,9 @@
-//! Installs the tools for the packaging and documentation tests: Prometheus, Helm, mdBook and the Kubernetes
-//! schemas.
+//! Installs the tools for the packaging and documentation tests: Prometheus, Helm, mdBook, the Kubernetes
+//! schemas and an SBOM validator.
 
 use crate::{
     steps::{Steps, Workspace, run_checked},
-    tools::{Program, apt_get, install_once, pip, probe_succeeds},
+    tools::{Program, apt_get, install_once, install_python, pip, probe_succeeds},
 };
 use anyhow::{Result, ensure};
 use std::{fs, path::Path, process::Command};
@@ -28,6 +28,9 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     steps
         .step("mdBook", |workspace, _| install_from_conda(workspace, "mdbook", "mdbook", "mdbook --version"));
     steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
+    steps.step("CycloneDX validator", |workspace, _| {
+        install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
+    });
 }
 
 /// Unpacks the Debian package, because installing it would start a Prometheus server.
@@ -58,7 +61,12 @@ fn unpack(package: &str, directory: &Path) -> Result<()> {
 }
 
 /// Installs a program that Debian lacks from conda-forge, unless the shell command `probe` succeeds.
-fn install_from_conda(workspace: &Workspace, name: &str, package: &str, probe: &str) -> Result<()> {
+pub(crate) fn install_from_conda(
+    workspace: &Workspace,
+    name: &str,
+    package: &str,
+    probe: &str,
+) -> Result<()> {
     if probe_succeeds(&["sh", "-c", probe]) {
         return Ok(());
     }

@@ -78,7 +78,7 @@ fn data_survives_upgrade_and_purge() {
     assert_eq!(system.run("dpkg --verify tollgate"), "");
     let owners = system.run("stat --format '%U:%G %a' /etc/tollgate /var/lib/tollgate /usr/bin/tollgate");
     assert_eq!(owners, "root:tollgate 750\ntollgate:tollgate 700\nroot:root 755\n");
-    let config = tollgate_config::Config::read(&system.path(CONFIG)).unwrap();
+    let config = tollgate_config::Config::load(Some(&system.path(CONFIG))).unwrap();
     assert!(
         [config.listen.volt, config.listen.http, config.listen.kafka].iter().all(|a| a.ip().is_loopback())
     );

@@ -6,7 +6,10 @@ mod debian;
 mod image;
 mod monitoring;
 
-use crate::support::{Server, Settings, http, line, programs};
+use crate::{
+    compat::tools,
+    support::{Server, Settings, http, line, programs},
+};
 use std::{
     fs,
     io::{self, Write as _},
@@ -102,12 +105,31 @@ fn tap(server: &Server, day: i64) -> String {
 fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
-    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [4, 5], "{checked}");
+    assert_eq!([checked.lines().count(), fs::read_dir(&*RELEASE).unwrap().count()], [5, 6], "{checked}");
     let directory = tempfile::tempdir().unwrap();
     unpack(&artifact(".tar.gz"), directory.path());
     let top = directory.path().join(format!("tollgate-{VERSION}"));
     let mut tollgate = Command::new(top.join("bin/tollgate"));
     programs::run(tollgate.args(["rules", "test"]).arg(top.join("share/tollgate/packs/bonus")));
+    assert!(read(top.join("share/bash-completion/completions/tollgate")).contains("--url"));
     let licenses = read(top.join("share/doc/tollgate/third-party-licenses"));
     assert!(licenses.contains("\nraft v0.7") && licenses.contains("librdkafka - Apache Kafka C driver"));
+    assert_eq!(read(top.join("share/doc/tollgate/sbom.cdx.json")), read(artifact(".cdx.json")));
+    let checksum = programs::run(Command::new("sha256sum").arg(top.join("bin/tollgate")));
+    assert!(read(artifact(".cdx.json")).contains(&checksum[..64]));
+}
+
+#[test]
+fn sbom_is_valid_and_lists_only_linked_crates() {
+    const VALIDATE: &str = "\
+import sys
+from cyclonedx.schema import SchemaVersion
+from cyclonedx.validation.json import JsonStrictValidator
+sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(open(sys.argv[1]).read()))";
+    let path = artifact(".cdx.json");
+    programs::run(tools::venv_python(&tools::installed("cyclonedx")).args(["-c", VALIDATE]).arg(&path));
+    let sbom = read(path);
+    for (name, is_linked) in [("raft", true), ("object_store", true), ("proptest", false), ("syn", false)] {
+        assert_eq!(sbom.contains(&format!("\"pkg:cargo/{name}@")), is_linked, "{name}");
+    }
 }

@@ -1,6 +1,6 @@
 //! Collects the licenses of the server's dependencies, most of which must be distributed with the binary.
 
-use crate::steps::{FULL, Workspace, capture_stdout, cargo};
+use super::dependencies::{Crate, Graph};
 use anyhow::{Context as _, Result};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,23 +9,19 @@ use std::{
 };
 
 /// Returns the list of dependencies, followed by each distinct license text and the crates that use it.
-pub(super) fn gather(workspace: &Workspace) -> Result<String> {
-    let mut tree = cargo(workspace);
-    tree.args(["tree", "--quiet", "--locked", "--package=tollgate", "--edges=normal,no-proc-macro"]);
-    let tree = capture_stdout(tree.args([FULL, "--prefix=none", "--format={p}: {l}"]))?;
-    // Skip workspace crates, which `cargo tree` prints with a path.
-    let crates: BTreeSet<&str> =
-        tree.lines().filter(|line| !line.contains(" (/")).map(|line| line.trim_end_matches(" (*)")).collect();
+pub(super) fn gather(graph: &Graph) -> Result<String> {
     let registries = entries(&cargo_home()?.join("registry/src"));
-    let mut texts: BTreeMap<String, BTreeSet<&str>> = BTreeMap::new();
-    for name in crates.iter().filter_map(|line| line.split(':').next()) {
-        let mut candidates = registries.iter().map(|registry| registry.join(name.replacen(" v", "-", 1)));
+    let mut all = String::from("Tollgate contains these libraries:\n\n");
+    let mut texts: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    for Crate { name, version, license, .. } in graph.keys().filter(|package| !package.is_workspace_member) {
+        all += &format!("{name} v{version}: {license}\n");
+        let mut candidates = registries.iter().map(|registry| registry.join(format!("{name}-{version}")));
         let sources = candidates.find(|candidate| candidate.exists());
         for file in license_files(&sources.with_context(|| format!("cannot find the sources of {name}"))?) {
-            texts.entry(String::from_utf8_lossy(&fs::read(file)?).into_owned()).or_default().insert(name);
+            let text = String::from_utf8_lossy(&fs::read(file)?).into_owned();
+            texts.entry(text).or_default().insert(format!("{name} v{version}"));
         }
     }
-    let mut all = format!("Tollgate contains these libraries:\n\n{}\n", Vec::from_iter(crates).join("\n"));
     for (text, names) in texts {
         all += &format!("\n==== {}\n\n{text}", Vec::from_iter(names).join(", "));
     }

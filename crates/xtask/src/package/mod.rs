@@ -1,11 +1,13 @@
 //! Packages a server binary as an archive, a Debian package, a container image and a Helm chart, with
-//! checksums.
+//! an SBOM and checksums.
 //!
 //! Supporting files come from `packaging/`. The output is reproducible for a given binary and source tree.
 
 mod debian;
+mod dependencies;
 mod image;
 mod licenses;
+mod sbom;
 
 use crate::steps::{Steps, Workspace, capture_stdout, run_checked};
 use anyhow::{Context as _, Result, bail, ensure};
@@ -16,6 +18,16 @@ use std::{
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
+
+/// The path of the SBOM under `usr`.
+const SBOM: &str = "share/doc/tollgate/sbom.cdx.json";
+
+/// The shells that get a completion script, and the script's destination under `share`.
+const COMPLETIONS: [(&str, &str); 3] = [
+    ("bash", "bash-completion/completions/tollgate"),
+    ("fish", "fish/vendor_completions.d/tollgate.fish"),
+    ("zsh", "zsh/vendor-completions/_tollgate"),
+];
 
 /// The files that ship with the server, and their destinations under `share`.
 const SHARED_FILES: [(&str, &str); 10] = [
@@ -75,7 +87,7 @@ pub(crate) fn build(
     output: &Path,
     compression: Compression,
 ) -> Result<()> {
-    let reported = capture_stdout(Command::new(std::path::absolute(server)?).arg("--version"))?;
+    let reported = capture_stdout(Command::new(std::path::absolute(server)?).arg("-V"))?;
     ensure!(
         reported.ends_with(&format!(" {VERSION}")),
         "version mismatch: the binary reports {reported:?}, but the sources are {VERSION}"
@@ -99,6 +111,7 @@ pub(crate) fn build(
         debian::build(&release, &libraries)?,
         image::build(&release, &libraries)?,
         release.chart()?,
+        release.sbom()?,
     ];
     let sums = capture_stdout(Command::new("sha256sum").args(&files).current_dir(&release.output))?;
     write(&release.output.join("SHA256SUMS"), &format!("{sums}\n"))?;
@@ -132,7 +145,21 @@ impl Release<'_> {
         run_checked(Command::new("strip").arg(strip_flag).arg(server).arg("-o").arg(self.server()))?;
         let share = self.usr().join("share");
         SHARED_FILES.iter().try_for_each(|(from, to)| copy(&self.sources.join(from), &share.join(to)))?;
-        write(&share.join("doc/tollgate/third-party-licenses"), &licenses::gather(workspace)?)
+        for (shell, path) in COMPLETIONS {
+            let script = capture_stdout(Command::new(self.server()).args(["completions", shell]))?;
+            write(&share.join(path), &format!("{script}\n"))?;
+        }
+        let graph = dependencies::resolve(workspace)?;
+        let checksum = capture_stdout(Command::new("sha256sum").stdin(fs::File::open(self.server())?))?;
+        write(&self.usr().join(SBOM), &sbom::render(&graph, checksum.trim_end_matches([' ', '-'])))?;
+        write(&share.join("doc/tollgate/third-party-licenses"), &licenses::gather(&graph)?)
+    }
+
+    /// Copies the SBOM to the output, so that it can be scanned without unpacking a package.
+    fn sbom(&self) -> Result<String> {
+        let name = format!("tollgate-{VERSION}-linux-{}.cdx.json", self.architecture);
+        copy(&self.usr().join(SBOM), &self.output.join(&name))?;
+        Ok(name)
     }
 
     fn archive(&self) -> Result<String> {
