@@ -48,6 +48,8 @@ pub(crate) struct Inbound<'a> {
     pub(crate) part: i32,
     pub(crate) batch: &'a Batch,
     pub(crate) records: &'a Records,
+    /// A snapshot of the topic's decoder, so that eviction cannot remove a schema that this batch needs.
+    pub(crate) decoder: Arc<Decoder>,
     /// Whether missing schemas were already requested from the registry. Any that are still unknown do not
     /// exist.
     pub(crate) schemas_fetched: bool,
@@ -136,7 +138,7 @@ impl Inbound<'_> {
         let (context, home) = (&self.broker.context, self.broker.data_partition(self.part));
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
-        let reader = RecordReader::new(&context.router, self.procedure, registered)?;
+        let reader = RecordReader::new(&context.router, self.procedure, &self.decoder, registered)?;
         let mut batches =
             IngestBatches::new(self.head(home), registered.procedure.kind, context.config.partitions);
         let unknown_schemas = self.distribute(&reader, &mut batches, calls.record_count(), budget).await?;
@@ -269,7 +271,7 @@ impl Inbound<'_> {
 struct RecordReader<'a> {
     router: &'a CallRouter,
     procedure: &'a Procedure,
-    decoder: Arc<Decoder>,
+    decoder: &'a Decoder,
     /// The version of the policy whose fields `decoder` selects, if its records are Avro or Protobuf.
     decoder_policy: Option<&'a Policy>,
     policy: Option<&'a Policy>,
@@ -281,6 +283,7 @@ impl<'a> RecordReader<'a> {
     fn new(
         router: &'a CallRouter,
         topic: &'a ProcedureTopic,
+        decoder: &'a Decoder,
         registered: &'a RegisteredProcedure,
     ) -> Result<RecordReader<'a>, ProduceError> {
         // A procedure that a deployment has just replaced has no policy, so fall back to the topic's policy.
@@ -296,7 +299,7 @@ impl<'a> RecordReader<'a> {
         Ok(RecordReader {
             router,
             procedure: &registered.procedure,
-            decoder: topic.decoder(),
+            decoder,
             decoder_policy: topic.policy.as_deref().filter(|policy| {
                 policy.trigger.kafka.iter().any(|endpoint| endpoint.schema_format.is_some())
             }),

@@ -228,6 +228,7 @@ async fn add_partition_calls(
                 part: data.index,
                 batch: &batch,
                 records,
+                decoder: procedure.decoder(),
                 schemas_fetched: false,
             };
             let decode = async {
@@ -255,7 +256,8 @@ async fn add_procedure_calls(
             AddOutcome::Calls { handles, offset_call_index } => return Ok((handles, offset_call_index)),
             AddOutcome::UnknownSchemas(ids) => {
                 assert!(!inbound.schemas_fetched, "schemas are fetched at most once per batch");
-                schemas::fetch_missing(inbound.broker, inbound.procedure, &ids).await?;
+                let decoder = Arc::make_mut(&mut inbound.decoder);
+                schemas::fetch_missing(inbound.broker, inbound.procedure, decoder, &ids).await?;
                 inbound.schemas_fetched = true;
             }
         }

@@ -20,6 +20,9 @@ use tollgate_sys::{clock, offload};
 
 /// Maximum number of unknown schemas per batch. Each needs a registry request.
 const NEW_SCHEMAS_MAX: usize = 64;
+/// Maximum size of a batch's unknown schemas, and of a topic's cached schemas. A referenced schema counts
+/// for each schema that uses it, because each has its own parsed copy.
+pub(crate) const SCHEMA_BYTES_MAX: usize = 8 << 20;
 /// The time for which a batch waits for an unresponsive registry. Waiting here also holds back the producer's
 /// later batches, which preserves their order.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -76,10 +79,12 @@ pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Deco
     Some(Decoder::for_members(members.collect(), schema_type))
 }
 
-/// Fetches schemas by ID and adds them to the topic's decoder. IDs that are not in the registry are skipped.
+/// Fetches schemas by ID and adds them to the batch's `decoder` and the topic's cache. IDs that are not in
+/// the registry are skipped.
 pub(crate) async fn fetch_missing(
     broker: &Arc<KafkaBroker>,
     procedure: &ProcedureTopic,
+    decoder: &mut Decoder,
     ids: &BTreeSet<u32>,
 ) -> Result<(), ProduceError> {
     if ids.len() > NEW_SCHEMAS_MAX {
@@ -87,12 +92,21 @@ pub(crate) async fn fetch_missing(
         return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
     }
     let deadline = clock::now() + FETCH_TIMEOUT;
+    let mut bytes = 0;
     for &id in ids {
         let schema = loop {
             match broker.context.schemas.source(id).await {
                 Ok(None) => break None,
                 Ok(Some(source)) => {
-                    break Some(offload::run(async { procedure.decoder().prepare_schema(&source) }).await);
+                    bytes += source.bytes();
+                    if bytes > SCHEMA_BYTES_MAX {
+                        let text = format!(
+                            "the batch's schemas and their references exceed {SCHEMA_BYTES_MAX} bytes; use \
+                             fewer schemas per batch"
+                        );
+                        return Err(ProduceError::new(ErrorCode::InvalidRecord, text));
+                    }
+                    break Some(offload::run(async { decoder.prepare_schema(&source) }).await);
                 }
                 Err(SchemasError::Reference(reason)) => break Some(WriterSchema::invalid(reason)),
                 Err(error @ SchemasError::Corrupt(_)) => {
@@ -105,6 +119,7 @@ pub(crate) async fn fetch_missing(
             }
         };
         if let Some(schema) = schema {
+            decoder.add_schema(id, schema.clone());
             procedure.add_schema(id, schema);
         }
     }

@@ -203,9 +203,12 @@ impl ProcedureTopic {
         self.decoder.read().clone()
     }
 
-    /// Adds a writer schema to the decoder.
+    /// Caches a writer schema in the decoder, after emptying the cache if it is full.
     pub(crate) fn add_schema(&self, id: u32, schema: WriterSchema) {
-        Arc::make_mut(&mut self.decoder.write()).add_schema(id, schema);
+        let mut shared = self.decoder.write();
+        let decoder = Arc::make_mut(&mut shared);
+        decoder.evict_schemas(crate::schemas::SCHEMA_BYTES_MAX);
+        decoder.add_schema(id, schema);
     }
 }
 

@@ -124,6 +124,15 @@ impl Decoder {
         }
     }
 
+    /// Removes all schemas if their text exceeds `bytes_max`. Clones of this decoder keep theirs.
+    pub fn evict_schemas(&mut self, bytes_max: usize) {
+        if let Reader::Framed(reader) = &mut self.reader
+            && reader.cached_bytes() > bytes_max
+        {
+            reader.schemas.clear();
+        }
+    }
+
     /// Returns the JSON value of each member given to [`Decoder::for_members`], or `None` for a missing one.
     /// A policy can thus apply the same conversions as for a JSON event.
     pub fn members(&self, value: &[u8]) -> Result<Vec<Option<String>>, DecodeError> {

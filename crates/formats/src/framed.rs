@@ -11,6 +11,8 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 /// The first byte of the header.
 pub(crate) const MAGIC: u8 = 0;
+/// The minimum size that a cached schema counts for, which covers its fixed overhead.
+const SCHEMA_BYTES_MIN: usize = 8 << 10;
 
 /// Returns the schema ID and the data of a message, or `None` if it has no Confluent header.
 pub fn split_header(message: &[u8]) -> Option<(u32, &[u8])> {
@@ -20,7 +22,11 @@ pub fn split_header(message: &[u8]) -> Option<(u32, &[u8])> {
 
 /// A producer's schema, prepared for one decoder.
 #[derive(Clone)]
-pub struct WriterSchema(Result<Reader, String>);
+pub struct WriterSchema {
+    reader: Result<Reader, String>,
+    /// The size of the schema's text, including its references.
+    bytes: usize,
+}
 
 #[derive(Clone)]
 enum Reader {
@@ -31,7 +37,7 @@ enum Reader {
 impl WriterSchema {
     /// Returns a schema for which every record fails with `reason`.
     pub fn invalid(reason: String) -> WriterSchema {
-        WriterSchema(Err(reason))
+        WriterSchema { reader: Err(reason), bytes: 0 }
     }
 }
 
@@ -56,7 +62,7 @@ impl FramedReader {
 
     pub(crate) fn prepare(&self, source: &SchemaSource) -> WriterSchema {
         let selection = self.selection.clone();
-        WriterSchema(Schema::parse(source).and_then(|schema| match (schema.parsed, self.schema_type) {
+        let reader = Schema::parse(source).and_then(|schema| match (schema.parsed, self.schema_type) {
             (Parsed::Avro(schema), SchemaType::Avro) => {
                 Ok(Reader::Avro(Arc::new(avro::Reader::new(schema, selection))))
             }
@@ -68,7 +74,12 @@ impl FramedReader {
                 source.schema_type.name(),
                 expected.name()
             )),
-        }))
+        });
+        WriterSchema { reader, bytes: source.bytes() }
+    }
+
+    pub(crate) fn cached_bytes(&self) -> usize {
+        self.schemas.values().map(|schema| schema.bytes.max(SCHEMA_BYTES_MIN)).sum()
     }
 
     pub(crate) fn read(&self, message: &[u8]) -> Result<Selected<Item>, DecodeError> {
@@ -77,7 +88,7 @@ impl FramedReader {
             malformed("missing Confluent header: expected a zero byte and a schema ID".to_owned())
         })?;
         let schema = self.schemas.get(&id).ok_or(DecodeError::UnknownSchema { id })?;
-        let read = || match &schema.0 {
+        let read = || match &schema.reader {
             Ok(Reader::Avro(reader)) => reader.read(data),
             Ok(Reader::Protobuf(reader)) => reader.read(data),
             Err(reason) => Err(format!("invalid writer schema {id}: {reason}")),

@@ -52,6 +52,11 @@ impl SchemaSource {
         SchemaSource { schema_type, text: text.to_owned(), references: Vec::new() }
     }
 
+    /// Returns the size of the text, including the references.
+    pub fn bytes(&self) -> usize {
+        self.text.len() + self.references.iter().map(|(_, text)| text.len()).sum::<usize>()
+    }
+
     /// Returns bytes that are equal for all spellings of this schema. Only Protobuf needs the references.
     pub fn normalized(&self) -> Result<Vec<u8>, String> {
         let json = match self.schema_type {
@@ -88,7 +93,6 @@ pub(crate) enum Parsed {
 impl Schema {
     /// Parses a schema with bounded work.
     pub fn parse(source: &SchemaSource) -> Result<Schema, String> {
-        let bytes = source.text.len() + source.references.iter().map(|(_, text)| text.len()).sum::<usize>();
         let parsed = contain_panic(|| match source.schema_type {
             SchemaType::Avro => avro::Schema::parse(source).map(|schema| Parsed::Avro(Box::new(schema))),
             SchemaType::Protobuf => protobuf::Schema::parse(source).map(Parsed::Protobuf),
@@ -104,7 +108,7 @@ impl Schema {
         });
         let parsed = parsed.map_err(|reason| format!("{reason:.500}"))?;
         let weight = if let Parsed::Avro(schema) = &parsed { schema.weight } else { 0 };
-        Ok(Schema { parsed, steps: weight.max(bytes / BYTES_PER_STEP) })
+        Ok(Schema { parsed, steps: weight.max(source.bytes() / BYTES_PER_STEP) })
     }
 
     /// Applies the checks that a new schema must pass, but that decoding does not depend on.
@@ -165,7 +169,7 @@ impl Comparisons {
                 avro::incompatibilities(reader, writer, &mut self.steps)
             }
             (Parsed::Json(reader), Parsed::Json(writer)) => {
-                changes(json::compatibility::incompatibilities(reader, writer))
+                changes(json::compatibility::incompatibilities(reader, writer, &mut self.steps))
             }
             (Parsed::Protobuf(reader), Parsed::Protobuf(writer)) => changes(
                 contain_panic(|| Ok(reader.incompatibilities(writer))).unwrap_or_else(|reason| vec![reason]),

@@ -73,9 +73,13 @@ impl Selection {
         let start = if parent.depth == 0 { parent.node } else { self.child(parent.node, self.separator)? };
         let fold = |byte: u8| if self.separator == PATH_SEPARATOR { byte } else { byte.to_ascii_lowercase() };
         let node = name.bytes().try_fold(start, |node, byte| self.child(node, fold(byte)))?;
-        let slot = self.nodes[node].slot;
-        let is_used = slot.is_some() || self.child(node, self.separator).is_some();
-        is_used.then_some(Position { node, depth: parent.depth + 1, slot })
+        let position = Position { node, depth: parent.depth + 1, slot: self.nodes[node].slot };
+        (position.slot.is_some() || self.has_children(position)).then_some(position)
+    }
+
+    /// Returns whether a wanted path continues below `position`.
+    pub(crate) fn has_children(&self, position: Position) -> bool {
+        self.child(position.node, self.separator).is_some()
     }
 }
 

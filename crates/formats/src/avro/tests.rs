@@ -398,3 +398,18 @@ fn hostile_records_are_rejected_with_bounded_work() {
     rejected(r#""r""#, &[], deep);
     rejected(r#"["null","r"]"#, &[2; 10_000], deep);
 }
+
+#[test]
+fn eviction_counts_references_and_spares_clones() {
+    let mut decoder =
+        Decoder::new(&[parameter("a", Type::Integer)], &options(&[("topic.format", "avro")])).unwrap();
+    let text = r#"{"type":"record","name":"r","fields":[{"name":"a","type":"int"}]}"#;
+    let references = vec![("r".to_owned(), format!("{text:20000}"))];
+    let source = SchemaSource { references, ..SchemaSource::new(SchemaType::Avro, r#""r""#) };
+    decoder.add_schema(0, decoder.prepare_schema(&source));
+    decoder.evict_schemas(21_000);
+    let in_use = decoder.clone();
+    decoder.evict_schemas(19_000);
+    assert_eq!(decoded(&decoder, None, Some(&[0; 6])), Err(DecodeError::UnknownSchema { id: 0 }));
+    assert_eq!(decoded(&in_use, None, Some(&[0; 6])), Ok(vec![Value::Integer(0)]));
+}

@@ -20,6 +20,8 @@ use std::{
 
 /// The work limit of a comparison. A step is about one map lookup.
 const STEPS_MAX: usize = 2_000_000;
+/// The number of steps that count as one toward the limit for all comparisons of a request.
+const STEPS_PER_TOTAL_STEP: usize = 4;
 /// The recursion limit of a comparison.
 const DEPTH_MAX: usize = 100;
 /// The size limit of a compiled pattern.
@@ -47,14 +49,20 @@ pub(crate) fn validate(schema: &Document) -> Result<(), String> {
 }
 
 /// Returns the first reason that `reader` may reject a value that is valid for `writer`, if there is one.
-pub(crate) fn incompatibilities(reader: &Document, writer: &Document) -> Vec<String> {
-    let compare = || {
+/// Adds the work to `total_steps`.
+pub(crate) fn incompatibilities(
+    reader: &Document,
+    writer: &Document,
+    total_steps: &mut usize,
+) -> Vec<String> {
+    let mut compare = || {
         let mut checker = Checker { index: index::build(reader)?, ..Checker::default() };
         checker.index.append(&mut index::build(writer)?);
         if reader.root == writer.root && reader.references == writer.references {
             return Ok(());
         }
         let proof = checker.child("", &reader.root, vec![&writer.root]);
+        *total_steps += checker.steps.min(STEPS_MAX) / STEPS_PER_TOTAL_STEP;
         checker.spend(0)?;
         proof.map_err(|problem| format!("${problem}"))
     };

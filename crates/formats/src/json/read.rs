@@ -105,9 +105,14 @@ impl<'a> Record<'a> {
             return Ok(());
         }
         match self.selection.find(parent, name) {
-            Some(Position { slot: Some(slot), depth, .. }) => self.store(slot, depth, value),
             // The length of the parameter names bounds the recursion.
-            Some(position) if value.starts_with('{') => self.read(value, position).map_err(E::custom)?,
+            Some(position) if value.starts_with('{') && self.selection.has_children(position) => {
+                if let Some(slot) = position.slot {
+                    self.store(slot, position.depth, value);
+                }
+                self.read(value, position).map_err(E::custom)?;
+            }
+            Some(Position { slot: Some(slot), depth, .. }) => self.store(slot, depth, value),
             Some(_) if value == "null" => {}
             _ if self.ignores_unknown => {}
             _ => {
@@ -230,5 +235,22 @@ fn put_number(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) 
             }
             target.integer(number, writer)
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Type, Value};
+    use crate::{
+        Decoder,
+        tests::{decoded, options, parameter},
+    };
+
+    #[test]
+    fn shadowed_object_still_supplies_its_fields() {
+        let parameters = ["a_b", "a_b_c"].map(|name| parameter(name, Type::Integer));
+        let decoder = Decoder::new(&parameters, &options(&[("topic.format", "json")])).unwrap();
+        let values = decoded(&decoder, None, Some(br#"{"a": {"b": {"c": 2}}, "a_b": 1}"#));
+        assert_eq!(values.unwrap(), [1, 2].map(Value::Integer));
     }
 }

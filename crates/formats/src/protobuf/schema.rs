@@ -9,7 +9,8 @@ use protox::{
     Compiler,
     file::{File, FileResolver, GoogleFileResolver},
 };
-use std::collections::BTreeMap;
+use regex::Regex;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 /// The file name of every compiled schema, as in Confluent Schema Registry.
 const ROOT_NAME: &str = "default";
@@ -29,6 +30,8 @@ const OPTION_MESSAGES_MAX: usize = 64;
 /// The maximum number of non-ASCII bytes in a line or option. In unoptimized builds, the library's lexers use
 /// a stack frame for each of them.
 const NON_ASCII_BYTES_MAX: usize = 2_000;
+/// The maximum number of imports visited along all paths through public imports.
+const IMPORT_VISITS_MAX: usize = 100_000;
 
 /// A compiled `.proto` file.
 pub(crate) struct Schema(pub(super) FileDescriptor);
@@ -40,6 +43,7 @@ impl Schema {
         for (name, text) in references.chain([(ROOT_NAME, &source.text)]) {
             files.insert(name.to_owned(), load(name, text, &mut elements)?);
         }
+        check_public_imports(&files)?;
         let mut compiler = Compiler::with_file_resolver(Files(files));
         compiler.open_file(ROOT_NAME).map_err(|error| error.to_string())?;
         Ok(Schema(compiler.descriptor_pool().get_file_by_name(ROOT_NAME).expect("the file was compiled")))
@@ -63,6 +67,7 @@ fn load(name: &str, text: &str, elements: &mut usize) -> Result<File, String> {
         Ok(encoded) => encoded,
         Err(_) => {
             text.lines().try_for_each(check_non_ascii)?;
+            check_copied_text(text)?;
             // The debug format includes the line and column.
             let file = File::from_source(name, text).map_err(|error| format!("{error:?}"))?;
             FileDescriptorProto { source_code_info: None, ..file.into() }.encode_to_vec()
@@ -80,6 +85,58 @@ fn load(name: &str, text: &str, elements: &mut usize) -> Result<File, String> {
 fn check_non_ascii(line: &str) -> Result<(), String> {
     if line.bytes().filter(|byte| !byte.is_ascii()).count() > NON_ASCII_BYTES_MAX {
         return Err(format!("a line has over {NON_ASCII_BYTES_MAX} non-ASCII bytes; split it"));
+    }
+    Ok(())
+}
+
+/// Rejects text that the parser would expand quadratically, before [`check_limits`] could run. It copies the
+/// name of an extended message into every field, and the options of `extensions` into every range.
+fn check_copied_text(text: &str) -> Result<(), String> {
+    static TOKEN: LazyLock<Regex> = LazyLock::new(|| {
+        let comment = r"(//|#)[^\n]*|/\*.*?(\*/|$)";
+        let string = r#""(\\.|[^"\\])*"?|'(\\.|[^'\\])*'?"#;
+        Regex::new(&format!("(?s){comment}|{string}|[[:word:]]+|[[:punct:]]")).expect("the pattern is valid")
+    });
+    let tokens = TOKEN.find_iter(text).map(|token| token.as_str());
+    let (mut previous, mut name_bytes, mut ranges) = ("", 0, 0);
+    for token in tokens.filter(|token| !token.starts_with(['/', '#'])) {
+        let is_word = token.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
+        name_bytes = match token {
+            "." => name_bytes + 1,
+            _ if is_word && previous == "." => name_bytes + token.len(),
+            _ if is_word => token.len(),
+            _ => 0,
+        };
+        if name_bytes > NAME_BYTES_MAX {
+            return Err(format!("the length of a full name exceeds the maximum of {NAME_BYTES_MAX}"));
+        }
+        ranges = match token {
+            "extensions" => 1,
+            "," if ranges > 0 => ranges + 1,
+            "[" if ranges > 1 => {
+                return Err("several extension ranges share options; declare each range separately".into());
+            }
+            _ if is_word || token == "-" => ranges,
+            _ => 0,
+        };
+        previous = token;
+    }
+    Ok(())
+}
+
+/// Bounds the number of paths through public imports. It can be exponential, and the library follows all.
+fn check_public_imports(files: &BTreeMap<String, File>) -> Result<(), String> {
+    let mut pending =
+        Vec::from_iter(files.values().flat_map(|file| &file.file_descriptor_proto().dependency));
+    let mut visits = 0;
+    while let Some(name) = pending.pop() {
+        let Some(file) = files.get(name).map(File::file_descriptor_proto) else { continue };
+        visits += file.dependency.len() + file.public_dependency.len();
+        if visits > IMPORT_VISITS_MAX {
+            return Err("the public imports are cyclic or too complex; import the files directly".into());
+        }
+        pending
+            .extend(file.public_dependency.iter().filter_map(|&index| file.dependency.get(index as usize)));
     }
     Ok(())
 }

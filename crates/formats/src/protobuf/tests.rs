@@ -115,7 +115,29 @@ fn hostile_schemas_are_rejected() {
     check("AAAA", "expected .proto text or a base64-encoded file descriptor");
     check(&"message M {".repeat(1_000), "recursion limit");
     check(&format!("package {}a;", "a.".repeat(1_000)), "the length of a full name");
+    // These are incomplete, so only a check that precedes the parser can report the expected error.
+    check(&format!("extend {}a {{", "a /* ; */ . // '\n".repeat(300)), "the length of a full name");
+    check("option a = '\\'/*'; message M { extensions 1, /**/ 2 to 3 [", "extension ranges share options");
     check(&format!("option (a) = {{ {} }};", "a <".repeat(1_000)), "messages in an option");
-    check(&format!("option (a){} = 1;", ".a".repeat(1_000)), "messages in an option");
+    check(&format!("option (a){} = 1;", ".a".repeat(100)), "messages in an option");
     check(&format!("message M {{ {} }}", "reserved 1; optional bool a = 1;".repeat(300)), "reserved range");
+}
+
+#[test]
+fn name_limit_ignores_comments_and_strings() {
+    let long = "a".repeat(600);
+    let text =
+        format!("/* {long} */ option go_package = '{long}'; message M {{ extensions 1, 2; }} // {long}");
+    source(&text).file_descriptor().unwrap();
+}
+
+#[test]
+fn paths_through_public_imports_are_limited() {
+    let imports = |count| String::from_iter((0..count).map(|index| format!("import public '{index}';")));
+    let compile = |count: usize| {
+        let references = (0..count).map(|index| (index.to_string(), imports(index))).collect();
+        SchemaSource { references, ..source(&imports(count)) }.file_descriptor()
+    };
+    compile(8).unwrap();
+    assert!(compile(20).unwrap_err().contains("public imports"));
 }

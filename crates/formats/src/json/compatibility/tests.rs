@@ -3,6 +3,10 @@
 use super::*;
 use serde_json::json;
 
+fn incompatibilities(reader: &Document, writer: &Document) -> Vec<String> {
+    super::incompatibilities(reader, writer, &mut 0)
+}
+
 /// Parses JSON in which strings are not quoted.
 fn parse(text: &str) -> Document {
     let quote = |word: &regex::Captures<'_>| match serde_json::from_str::<Value>(&word[0]) {
@@ -110,4 +114,16 @@ fn work_and_recursion_are_bounded() {
         assert_eq!(problems.concat(), expected, "{link}");
     }
     assert_eq!(incompatibilities(&parse("{anyOf:[{$ref:#}]}"), &parse("{}")), [TOO_COMPLEX]);
+}
+
+#[test]
+fn comparisons_share_a_work_limit() {
+    use crate::schema::{Comparisons, Schema, SchemaSource, SchemaType};
+    let schema =
+        |json: Value| Schema::parse(&SchemaSource::new(SchemaType::Json, &json.to_string())).unwrap();
+    let reader = schema(json!({"patternProperties": {"a".repeat(500): true}}));
+    let (writer, mut comparisons) = (schema(json!({"properties": {"b": true}})), Comparisons::default());
+    assert_eq!(comparisons.incompatibilities(&reader, &writer), []);
+    let first = (0..100).find_map(|_| comparisons.incompatibilities(&reader, &writer).pop());
+    assert_eq!(first.unwrap().kind, "TOO_COMPLEX");
 }
