@@ -72,6 +72,34 @@ fn api_key_cannot_create_credentials() {
         let reply = send(&server, &key, &format!("POST /api/v1/{path}"), &body.to_string()).reply;
         assert!(reply.status == 403 && reply.body.contains("instead of an API key"), "{}", reply.body);
     }
+    let ddl = "CREATE ROLE clerk WITH ADMIN;";
+    let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
+    assert!(sql(&mut volt, ddl).status_text.contains("instead of an API key"));
+    assert!(sql(&mut volt, "CREATE TABLE notes (id INTEGER)").is_success());
+}
+
+/// Returns the body of a deployment whose schema ends with `ddl`.
+fn small_pack(ddl: &str) -> String {
+    let schema = format!(
+        "CREATE TABLE visits (id BIGINT NOT NULL, at TIMESTAMP NOT NULL); \
+         PARTITION TABLE visits ON COLUMN id; CREATE INDEX visits_by_id ON visits (id, at); {ddl}"
+    );
+    let policy = "policy = 'visits'\n[event]\ntable = 'visits'\ntime = 'at'\n[entities]\nguest = 'id'\n\
+                  [[rule]]\nname = 'high'\nwhen = 'id > 5'\naction = 'DENY'\nreason = 'High ID'\n\
+                  [otherwise]\naction = 'ALLOW'";
+    json!({ "files": { "schema.sql": schema, "visits.toml": policy } }).to_string()
+}
+
+#[test]
+fn api_key_is_not_a_second_person_for_its_creator() {
+    let server = Server::with(&Settings { keys: "four_eyes = true", ..secured() });
+    let key = as_password(&create(&server, &["--roles", "admin"]));
+    add_user(&server, "bob", &["admin"]);
+    let deploy = |login: &Credentials, ddl| {
+        server.request(login, "POST", "/api/v1/packs/small", &small_pack(ddl)).unwrap().status
+    };
+    assert_eq!([&key, &user("admin"), &key].map(|login| deploy(login, "")), [202; 3]);
+    assert_eq!([&key, &user("bob")].map(|login| deploy(login, "-- Changed")), [202, 200]);
 }
 
 #[test]

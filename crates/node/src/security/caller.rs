@@ -282,6 +282,19 @@ impl Caller {
         if self.is_api_key() { Err(self.deny(action, "a user login instead of an API key")) } else { Ok(()) }
     }
 
+    /// Fails if an API key changes the roles that the schema declares, which could give a user privileges
+    /// that outlive the key.
+    pub fn check_role_changes(&self, before: &Catalog, after: &Catalog) -> Result<(), PermissionDenied> {
+        if before.roles == after.roles { Ok(()) } else { self.require_user("create, change or drop roles") }
+    }
+
+    /// Returns whether the caller counts as a second person for a proposal by `proposer`. One person can hold
+    /// several API keys, and the creator of a key has seen its secret.
+    pub fn may_approve(&self, proposer: &str) -> bool {
+        let creator = self.security.accounts().api_key(proposer).map(|key| key.created_by.to_lowercase());
+        !self.is_api_key() && (creator.is_none() || creator != self.name().map(str::to_lowercase))
+    }
+
     /// Fails unless the caller may call the procedure. Records audited calls.
     pub fn check_call(&self, registry: &Registry, id: ProcedureId) -> Result<(), PermissionDenied> {
         if self.security.is_auth_disabled() {

@@ -342,11 +342,17 @@ impl DeployRequest {
         let proposals = deployments::proposals_of_others(&history, &sha256, &author, |proposer| {
             service.security.permits(serde_json::from_value(proposer).ok().as_ref(), Permission::Rules)
         });
-        if let Some(terms) = proposals.iter().find_map(|(_, terms)| self.terms.merge(terms)) {
+        let may_approve = |other: &str| self.caller.as_ref().is_none_or(|caller| caller.may_approve(other));
+        let mut eligible = proposals.iter().filter(|(other, _)| may_approve(other));
+        if let Some(terms) = eligible.find_map(|(_, terms)| self.terms.merge(terms)) {
             self.terms = terms;
             return Ok(Approval::Given);
         }
         let warnings = proposals.iter().map(|(other, terms)| match terms.command() {
+            _ if !may_approve(other) => format!(
+                "another user must approve the proposal by {other}: an API key cannot approve, and a user \
+                 cannot approve the proposal of a key that they created"
+            ),
             same if same == self.terms.command() => {
                 format!(
                     "the guard figures from the backtest by {other} differ from yours; {other} must \

@@ -423,6 +423,7 @@ async fn change_schema(
                 .map(|topic| format!("delete the records of topic {topic}"));
             subject::catalog_changes(before, after).into_iter().chain(emptied).collect()
         });
+        caller.check_role_changes(before, after)?;
         Ok(caller.check_revoked()?)
     };
     let outcome =
