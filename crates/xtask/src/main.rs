@@ -29,6 +29,14 @@ usage: cargo xtask COMMAND
                      package an existing server binary: archive, .deb, image, chart, SBOM and SHA256SUMS
 ";
 
+/// The name of a step and its Cargo arguments.
+type Check = (&'static str, &'static [&'static str]);
+
+const FORMATTING: Check = ("formatting", &["fmt", "--all", "--check"]);
+const LINTS: Check = ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
+/// This also type-checks the libraries without the optional features, which test builds always enable.
+const API_DOCUMENTATION: Check = ("API documentation", &["doc", "--workspace", "--no-deps", "--keep-going"]);
+
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let command = arguments.next().unwrap_or_default();
@@ -37,12 +45,16 @@ fn main() -> ExitCode {
     let mut steps = Steps::new(&workspace);
     match command.as_str() {
         "check" => {
-            lint(&mut steps);
+            for (name, arguments) in [FORMATTING, LINTS, API_DOCUMENTATION] {
+                steps.cargo(name, arguments);
+            }
             cargo_test::run(&mut steps, "tidy and unit tests", &["--lib", "--bins"]);
         }
         "compat" => {
             tools::install(&mut steps);
-            compat(&mut steps, &arguments);
+            if compat(&mut steps, &arguments) && arguments.is_empty() {
+                librdkafka::run_on_own_server(&mut steps);
+            }
         }
         "deny" => deny::run(&mut steps, &[]),
         "tools" => tools::install(&mut steps),
@@ -70,13 +82,7 @@ fn main() -> ExitCode {
             release::run(&mut steps);
         }
         "package" => package::run(&mut steps, &arguments),
-        "ci" => {
-            tools::install_during(&mut steps, lint);
-            deny::run(&mut steps, &deny::REPRODUCIBLE_CHECKS);
-            // This includes the tests of `check`.
-            cargo_test::run(&mut steps, "workspace tests", &[]);
-            compat(&mut steps, &[]);
-        }
+        "ci" => ci(&mut steps),
         "help" | "--help" | "-h" => {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
@@ -89,10 +95,21 @@ fn main() -> ExitCode {
     steps.summary()
 }
 
-fn lint(steps: &mut Steps<'_>) {
-    steps.cargo("formatting", &["fmt", "--all", "--check"]);
-    steps.cargo("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
-    steps.cargo("API documentation", &["doc", "--workspace", "--no-deps", "--keep-going"]);
+/// Runs every tier. Downloads and tests often wait, so compilation overlaps with them.
+fn ci(steps: &mut Steps<'_>) {
+    let when_idle =
+        |(name, arguments): Check| move |steps: &mut Steps<'_>| steps.cargo_when_idle(name, arguments);
+    steps.cargo(FORMATTING.0, FORMATTING.1);
+    tools::install_during(steps, |steps| {
+        steps.cargo("building the tests", &["test", "--workspace", "--no-run"]);
+    });
+    deny::run(steps, &deny::REPRODUCIBLE_CHECKS);
+    // This includes the tests of `check`.
+    steps.concurrently(when_idle(LINTS), |steps| cargo_test::run(steps, "workspace tests", &[]));
+    if compat(steps, &[]) {
+        // Several of librdkafka's tests assert latencies, so they must not compete with ours for CPU.
+        steps.concurrently(when_idle(API_DOCUMENTATION), librdkafka::run_on_own_server);
+    }
 }
 
 /// Runs the tests that are marked `#[ignore]` because they require a third-party program or a dataset. They
@@ -106,20 +123,18 @@ fn ignored_tests(steps: &mut Steps<'_>) {
     cargo_test::run(steps, "comparisons with third-party implementations", &arguments);
 }
 
-/// Runs the whole compatibility tier or, with a filter, the matching tests of the `compat` target.
-fn compat(steps: &mut Steps<'_>, filter: &[String]) {
+/// Runs our compatibility tests or, with a filter, the matching tests of the `compat` target. Returns whether
+/// they could be built.
+fn compat(steps: &mut Steps<'_>, filter: &[String]) -> bool {
     if filter.is_empty() {
         ignored_tests(steps);
     }
     let mut arguments = vec![FULL, "--test=compat"];
     let build = ["build", "--workspace", "--example=every_type", "--example=own_procedure"];
     if !steps.cargo("building the compatibility tests", &[&build[..], &arguments].concat()) {
-        return;
+        return false;
     }
     arguments.extend(filter.iter().map(String::as_str));
     cargo_test::run(steps, "compatibility tests", &arguments);
-    if filter.is_empty() {
-        // Several of librdkafka's tests assert latencies, so they must not compete with ours for CPU.
-        librdkafka::run_on_own_server(steps);
-    }
+    true
 }

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, Result, bail};
 use std::{
+    ffi::OsString,
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
@@ -70,6 +71,17 @@ impl<'a> Steps<'a> {
         self.failures.len() == failures
     }
 
+    /// Runs Cargo as a step at the lowest CPU priority, for use alongside tests. It starts after a delay, so
+    /// that `cargo test` gets the build lock first. Cargo releases that lock before it runs the tests.
+    pub(crate) fn cargo_when_idle(&mut self, name: &str, arguments: &[&str]) {
+        let mut command = with_cargo_environment("nice".into(), self.workspace);
+        command.args(["-n", "19"]).arg(cargo(self.workspace).get_program()).args(arguments);
+        self.step(name, |_, _| {
+            run_checked(Command::new("sleep").arg("5"))?;
+            run_recorded(command)
+        });
+    }
+
     /// Runs two sequences of steps concurrently and collects the failures of both.
     pub(crate) fn concurrently(&mut self, one: impl FnOnce(&mut Self) + Send, other: impl FnOnce(&mut Self)) {
         let mut background = Steps::new(self.workspace);
@@ -96,7 +108,11 @@ impl<'a> Steps<'a> {
 
 /// Returns a Cargo command that uses the workspace's root and target directory.
 pub(crate) fn cargo(workspace: &Workspace) -> Command {
-    let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
+    with_cargo_environment(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()), workspace)
+}
+
+fn with_cargo_environment(program: OsString, workspace: &Workspace) -> Command {
+    let mut command = Command::new(program);
     command.current_dir(&workspace.root).env("CARGO_TARGET_DIR", &workspace.target);
     // `cargo run` sets these variables. ring's build script tracks them, so inheriting them would rebuild
     // ring and its dependents whenever xtask and plain Cargo runs alternate.
