@@ -134,7 +134,7 @@ version = "0.1.0"
 edition = "2024"
 
 [dependencies]
-# Add features = ["kafka-tls"] to export to Kafka over TLS or with SCRAM.
+# Optional features: cloud (S3, GCS and Azure), kafka-tls (exports with TLS or SCRAM), otlp and protobuf.
 tollgate = {dependency}
 
 [profile.dev.package."*"]
