@@ -340,6 +340,7 @@ impl Config {
     fn check(&self) -> anyhow::Result<()> {
         let Config { partitions, log, .. } = self;
         anyhow::ensure!((1..=256).contains(partitions), "partitions must be from 1 to 256, not {partitions}");
+        anyhow::ensure!(!self.data_dir.as_os_str().is_empty(), "data_dir is empty; specify a directory");
         anyhow::ensure!(self.limits.connections > 0, "limits.connections must be at least 1");
         for name in &self.listen.names {
             let is_name = name.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_' | b'.'));

@@ -87,6 +87,7 @@ fn errors_name_the_variable_without_revealing_secrets() {
     for (assignment, expected) in [
         ("PARTITIONS=four", "expected an integer"),
         ("PARTITIONS=0", "from 1 to 256"),
+        ("DATA_DIR=", "data_dir is empty"),
         ("INSECURE=maybe", "expected a boolean"),
         ("LISTEN_HTTP=8080", "invalid address"),
         ("DURABILITY=sink", "unknown variant"),
