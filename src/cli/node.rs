@@ -112,7 +112,7 @@ pub(super) struct VoltPort {
 /// The `node` object of the health response, which requires no login.
 #[derive(Deserialize)]
 struct Discovered {
-    cluster_start_ms: i64,
+    instance: u32,
     host_id: i32,
     volt_port: u16,
     #[cfg(feature = "demo")]
@@ -159,7 +159,7 @@ impl VoltPort {
         })
     }
 
-    /// Connects and logs in. Each call selects a node anew, so that a shell can reconnect after a failure.
+    /// Connects and logs in. Each call selects a node again, so that a shell can reconnect after a failure.
     ///
     /// # Errors
     ///
@@ -185,7 +185,7 @@ impl VoltPort {
             other => other.into(),
         })?;
         let reached = connection.node();
-        ensure!(reached.cluster_start_ms == node.cluster_start_ms, DifferentNodes { http, volt });
+        ensure!(reached.instance == Some(node.instance), DifferentNodes { http, volt });
         // This is normal behind a load balancer, and every member forwards calls to the leader.
         if reached.host_id != node.host_id {
             print_warning(&format!("{http} and {volt} reached different members of the same cluster"));

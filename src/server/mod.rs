@@ -420,6 +420,7 @@ impl Threads {
             member,
             addresses,
             cluster_start_ms: start_ms,
+            instance: directory.member.as_ref().map_or_else(clock::entropy, |member| member.cluster) as u32,
             started_ms: clock::wall_us() / 1000,
         };
         let trigger = SnapshotTrigger(to_snapshots.clone());

@@ -12,7 +12,14 @@ use std::{fs, process::Command};
 #[test]
 fn commands_reach_only_the_named_node() {
     let settings = Settings { partitions: 1, keys: "compiled_schemas = false", ..Settings::default() };
-    let (named, other) = (Server::with(&settings), Server::with(&settings));
+    let (named, mut other) = (Server::with(&settings), Server::prepare(&settings));
+    // A restored copy has the same database ID and host ID as the original.
+    let directory = tempfile::tempdir().unwrap();
+    let [backup, copy] = ["backup", "copy"].map(|name| directory.path().join(name).display().to_string());
+    assert_eq!(outcome(&mut named.command(&["backup", &backup, "--url", &named.http.to_string()])).code, 0);
+    assert_eq!(outcome(&mut other.command(&["restore", &backup, "--data-dir", &copy])).code, 0);
+    other.arguments.push(format!("--data-dir={copy}"));
+    other.restart();
     let [url, other_url] = [&named, &other].map(|server| format!("http://{}/", server.http));
     let run =
         |variable: &str, arguments: &[&str]| outcome(named.command(arguments).env("TOLLGATE_URL", variable));

@@ -46,8 +46,9 @@ pub(crate) struct Health {
 /// The node's other ports, and the identity that its VoltDB port reports at login.
 #[derive(Serialize, ToSchema)]
 struct NodeDiscovery {
-    /// Creation time of the database, in milliseconds since the Unix epoch.
-    cluster_start_ms: i64,
+    /// A random ID of the cluster, or of a standalone node's process.
+    #[schema(format = Int64)]
+    instance: u32,
     /// VoltDB host ID within the cluster.
     host_id: i32,
     volt_port: u16,
@@ -105,7 +106,7 @@ pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCod
         recovery: None,
         long_calls: service.long_calls,
         node: Some(NodeDiscovery {
-            cluster_start_ms: context.identity.cluster_start_ms,
+            instance: context.identity.instance,
             host_id: context.identity.host_id(),
             volt_port: context.identity.addresses.volt.port(),
             kafka_port: context.identity.addresses.kafka.port(),

@@ -42,7 +42,7 @@ use tollgate_schema::codec::{
     frame::{self, Frame},
     response::{self, Tables},
 };
-use tollgate_services::status::{connections::ConnectionMetrics, identity::NodeIdentity};
+use tollgate_services::status::connections::ConnectionMetrics;
 use tollgate_sys::tls::Stream;
 use writer::ConnectionSink;
 
@@ -102,7 +102,7 @@ async fn connection(client: Client, context: Arc<VoltContext>, state: Arc<System
             connection_id: metrics.id,
             cluster_start_ms: context.identity.cluster_start_ms,
             leader_address: [127, 0, 0, 1],
-            build: NodeIdentity::BUILD,
+            build: &context.identity.login_build(),
         }
         .write(&mut reply),
         Err(failure) => failure.write(&mut reply),

@@ -16,8 +16,8 @@ use tollgate_schema::{
 /// The identity that a node reports at login.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeId {
-    /// The creation time of the database, which all members of a cluster share.
-    pub cluster_start_ms: i64,
+    /// A random ID that all members of a cluster share. Earlier versions report none.
+    pub instance: Option<u32>,
     pub host_id: i32,
 }
 

@@ -93,10 +93,10 @@ fn exchange_login(
         Ok(body) => body,
         Err(error) => return Err(wrong_protocol(error.to_string())),
     };
-    let LoginReply { cluster_start_ms, host_id, .. } = LoginReply::read(body)
+    let LoginReply { build, host_id, .. } = LoginReply::read(body)
         .map_err(|failure| LoginError::Client(ClientError::Login { server: server.clone(), failure }))?;
     stream.socket().set_read_timeout(None)?;
-    Ok(NodeId { cluster_start_ms, host_id })
+    Ok(NodeId { instance: build.rsplit_once('+').and_then(|(_, id)| id.parse().ok()), host_id })
 }
 
 fn is_timeout(error: &io::Error) -> bool {

@@ -10,6 +10,9 @@ pub struct NodeIdentity {
     pub addresses: Addresses,
     /// Cluster creation time in milliseconds since the Unix epoch.
     pub cluster_start_ms: i64,
+    /// A random ID that the members of a cluster share. Unlike `cluster_start_ms`, it differs in a database
+    /// that was restored from a backup. A standalone node gets a new one at each start.
+    pub instance: u32,
     /// Process start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
 }
@@ -17,6 +20,11 @@ pub struct NodeIdentity {
 impl NodeIdentity {
     /// The product name and version.
     pub const BUILD: &str = concat!("tollgate-", env!("CARGO_PKG_VERSION"));
+
+    /// Returns the build string for a VoltDB login reply, which has no other field for the instance ID.
+    pub fn login_build(&self) -> String {
+        format!("{}+{}", NodeIdentity::BUILD, self.instance)
+    }
 
     pub fn host_id(&self) -> i32 {
         host_id(self.member)
