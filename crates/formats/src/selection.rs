@@ -6,6 +6,8 @@
 
 /// The separator of exact paths. It cannot occur in UTF-8, and therefore not in a name.
 const PATH_SEPARATOR: u8 = 0xff;
+/// The depth added to a match by alias. It exceeds any real depth, so that a match by name always wins.
+const ALIAS_DEPTH: u32 = 1 << 16;
 
 /// The wanted paths, as a trie. The cost of a lookup is bounded by their length, whatever the record holds.
 #[derive(Debug)]
@@ -75,6 +77,14 @@ impl Selection {
         let node = name.bytes().try_fold(start, |node, byte| self.child(node, fold(byte)))?;
         let position = Position { node, depth: parent.depth + 1, slot: self.nodes[node].slot };
         (position.slot.is_some() || self.has_children(position)).then_some(position)
+    }
+
+    /// Like [`Selection::find`], but falls back to the field's former names if its current name is unused.
+    pub(crate) fn find_renamed(&self, parent: Position, name: &str, aliases: &[String]) -> Option<Position> {
+        self.find(parent, name).or_else(|| {
+            let position = aliases.iter().find_map(|alias| self.find(parent, alias))?;
+            Some(Position { depth: position.depth + ALIAS_DEPTH, ..position })
+        })
     }
 
     /// Returns whether a wanted path continues below `position`.

@@ -9,7 +9,9 @@ use crate::{
     item::Item,
     selection::{Position, Selected, Selection},
 };
-use apache_avro::{Schema as Node, Uuid, error::Details, reader::datum::GenericDatumReader, util};
+use apache_avro::{
+    Schema as Node, Uuid, error::Details, reader::datum::GenericDatumReader, schema::RecordSchema, util,
+};
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess,
     Visitor,
@@ -51,8 +53,12 @@ impl Reader {
         // These settings are process-wide, and fixed by their first use.
         util::max_allocation_bytes(ALLOCATION_BYTES_MAX);
         util::max_decode_recursion_depth(DEPTH_MAX);
-        let fields = if let Node::Record(record) = schema.root() { &record.fields[..] } else { &[] };
-        let top_level = fields.iter().map(|field| selection.find(Position::ROOT, &field.name)).collect();
+        let mut top_level = Vec::new();
+        if let Node::Record(record) = schema.root() {
+            for (field, annotations) in record.fields.iter().zip(&schema.annotations(&record.name).fields) {
+                top_level.push(selection.find_renamed(Position::ROOT, &field.name, &annotations.aliases));
+            }
+        }
         Reader { schema, selection, top_level }
     }
 
@@ -183,6 +189,16 @@ impl Datum<'_> {
         self.decoding.reader.selection.find(self.position?, name)
     }
 
+    fn find_field<E: Error>(&self, record: &RecordSchema, index: usize) -> Result<Option<Position>, E> {
+        let (reader, Some(parent)) = (&self.decoding.reader, self.position) else { return Ok(None) };
+        if let Some(planned) = reader.top_level.get(index).filter(|_| parent == Position::ROOT) {
+            return Ok(*planned);
+        }
+        let aliases = &reader.schema.annotations(&record.name).fields[index].aliases;
+        self.decoding.charge(aliases.len() + record.name.as_ref().len() / NAME_BYTES_PER_VALUE)?;
+        Ok(reader.selection.find_renamed(parent, &record.fields[index].name, aliases))
+    }
+
     /// Converts and stores the value if it is selected.
     fn store<E: Error>(self, item: impl FnOnce(&Node) -> Result<Item, String>) -> Result<(), E> {
         match self.position {
@@ -290,10 +306,8 @@ impl<'de> Visitor<'de> for Datum<'_> {
         match self.node {
             // The schema has the names, and the library does not require that a record's keys are read.
             Node::Record(record) => {
-                let is_root = self.position == Some(Position::ROOT);
                 for (index, field) in record.fields.iter().enumerate() {
-                    let planned = decoding.reader.top_level.get(index).filter(|_| is_root);
-                    let position = planned.copied().unwrap_or_else(|| self.find(&field.name));
+                    let position = self.find_field(record, index)?;
                     let read = access.next_value_seed(self.child(&field.schema, position));
                     read.inspect_err(|_| decoding.error_path.borrow_mut().push(field.name.clone()))?;
                     is_empty = false;

@@ -383,6 +383,20 @@ fn nested_and_referenced_fields_are_selected_by_path() {
 }
 
 #[test]
+fn renamed_fields_match_by_alias_unless_another_field_has_the_name() {
+    let parameters = ["amount", "device_os", "id"].map(|name| parameter(name, Type::Integer));
+    let mut decoder = Decoder::new(&parameters, &options(&[("topic.format", "avro")])).unwrap();
+    let event = r#"{"type":"record","name":"Event","fields":[
+        {"name":"total","aliases":["sum","amount"],"type":"int"},
+        {"name":"client","aliases":["device"],"type":{"type":"record","name":"Client","fields":[
+            {"name":"system","aliases":["os"],"type":"int"}]}},
+        {"name":"old_id","aliases":["id"],"type":"int"},{"name":"id","type":"int"}]}"#;
+    add_schema(&mut decoder, 0, event);
+    let values = decoded(&decoder, None, Some(&[0, 0, 0, 0, 0, 2, 4, 6, 8]));
+    assert_eq!(values.unwrap(), [1, 2, 4].map(Value::Integer));
+}
+
+#[test]
 fn hostile_records_are_rejected_with_bounded_work() {
     let rejected = |field_type: &str, bytes: &[u8], reason: &str| {
         check(field_type, bytes, Type::Integer, Err(&format!("value: field {reason}")));
