@@ -42,8 +42,10 @@ impl ServerAddress {
             );
         }
         let Some((scheme, rest)) = text.split_once("://") else {
-            let address =
-                text.parse::<ServerAddress>().map_err(|_| "is not a valid URL; expected http://HOST:PORT")?;
+            let address = text
+                .trim_end_matches('/')
+                .parse::<ServerAddress>()
+                .map_err(|_| "is not a valid URL; expected http://HOST:PORT")?;
             return Ok(address.with_default_port(HTTP_PORT));
         };
         let url = format!("{}://{rest}", scheme.to_lowercase())
@@ -176,7 +178,10 @@ mod tests {
     #[test]
     fn invalid_addresses_are_rejected() {
         for text in ["", ":21212", "host:", "host:99999", "host:x", "[::1", "[::1]x", "http://host", "a b"] {
-            assert_eq!(text.parse::<ServerAddress>(), Err(AddressError(text.to_string())));
+            assert_eq!(
+                text.trim_end_matches('/').parse::<ServerAddress>(),
+                Err(AddressError(text.to_string()))
+            );
         }
     }
 

@@ -85,7 +85,8 @@ fn secret(variable: &str) -> Result<String, ClientError> {
     match Password::read(&file(&format!("{variable}_FILE")).unwrap_or_default()) {
         Ok(Some(secret)) => Ok(secret.reveal().to_string()),
         Ok(None) => Ok(env::var(variable).unwrap_or_default()),
-        Err(error) => Err(invalid(format!("{variable}_FILE: {error:#}"))),
+        // Omit the path, which may be the secret itself if the two variables were confused.
+        Err(error) => Err(invalid(format!("{variable}_FILE: cannot read the file: {}", error.root_cause()))),
     }
 }
 
