@@ -251,3 +251,21 @@ CREATE STREAM TOLLGATE_AUDIT (
   PREVIOUS       VARCHAR(64 BYTES)   NOT NULL,
   HASH           VARCHAR(64 BYTES)   NOT NULL
 );
+
+-- The model files that packs reference by content hash. Stored in partition 0.
+CREATE TABLE TOLLGATE_MODELS (
+  SHA256         VARCHAR(64 BYTES)   NOT NULL,
+  BYTES          BIGINT              NOT NULL,  -- size of the complete file
+  CHUNKS         BIGINT              NOT NULL,  -- number of chunks received
+  IS_VERIFIED    TINYINT             NOT NULL,
+  WAS_DEPLOYED   TINYINT             NOT NULL,  -- also set by a shadow or a proposal
+  USED_AT        TIMESTAMP           NOT NULL,  -- when it was last uploaded, deployed or replaced
+  PRIMARY KEY (SHA256)
+);
+
+CREATE TABLE TOLLGATE_MODEL_CHUNKS (
+  SHA256         VARCHAR(64 BYTES)   NOT NULL,
+  CHUNK          BIGINT              NOT NULL,  -- starts at 0
+  CONTENT        VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (SHA256, CHUNK)
+);

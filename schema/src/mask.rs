@@ -105,6 +105,7 @@ fn substitute(column: &ColumnDef, value: &Value) -> Value {
         }
         _ if column.nullable => Value::Null,
         (_, Type::Varbinary { .. }) => Value::Varbinary(Vec::new()),
+        (_, Type::Uuid) => "00000000-0000-0000-0000-000000000000".into(),
         (_, other) => crate::value::convert(&Value::BigInt(0), other).unwrap_or(Value::Null),
     }
 }

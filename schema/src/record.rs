@@ -187,7 +187,8 @@ pub fn is_of_type(value: &Value, column_type: Type) -> bool {
     match (value, column_type) {
         (Value::Null, _)
         | (Value::Varchar(_), Type::Varchar { .. })
-        | (Value::Varbinary(_), Type::Varbinary { .. }) => true,
+        | (Value::Varbinary(_), Type::Varbinary { .. })
+        | (Value::TinyInt(0 | 1), Type::Boolean) => true,
         (Value::TinyInt(number), Type::TinyInt) => *number != NULL_TINYINT,
         (Value::SmallInt(number), Type::SmallInt) => *number != NULL_SMALLINT,
         (Value::Integer(number), Type::Integer) => *number != NULL_INTEGER,
@@ -222,13 +223,15 @@ fn write_tail(bytes: &[u8], tail: &mut Vec<u8>) {
 
 fn write_null(column_type: Type, fixed: &mut Vec<u8>, tail: &mut Vec<u8>) {
     match column_type {
-        Type::TinyInt => fixed.extend_from_slice(&NULL_TINYINT.to_le_bytes()),
+        Type::TinyInt | Type::Boolean => fixed.extend_from_slice(&NULL_TINYINT.to_le_bytes()),
         Type::SmallInt => fixed.extend_from_slice(&NULL_SMALLINT.to_le_bytes()),
         Type::Integer => fixed.extend_from_slice(&NULL_INTEGER.to_le_bytes()),
         Type::BigInt | Type::Timestamp => fixed.extend_from_slice(&NULL_BIGINT.to_le_bytes()),
         Type::Float => fixed.extend_from_slice(&NULL_FLOAT.to_le_bytes()),
         Type::Decimal => fixed.extend_from_slice(&NULL_DECIMAL.to_le_bytes()),
-        Type::Varchar { .. } | Type::Varbinary { .. } => tail.extend_from_slice(&TAIL_NULL.to_le_bytes()),
+        Type::Varchar { .. } | Type::Varbinary { .. } | Type::Uuid => {
+            tail.extend_from_slice(&TAIL_NULL.to_le_bytes())
+        }
     }
 }
 
@@ -245,7 +248,7 @@ pub fn column_value(table: &TableDef, row: RowRef<'_>, column: usize) -> Value {
 /// Decodes the value in `slot`, which must hold a value of `column_type`.
 pub fn value_at(row: RowRef<'_>, slot: Slot, column_type: Type) -> Value {
     match slot {
-        Slot::Fixed { offset } => fixed_value(row, offset as usize, column_type),
+        Slot::Fixed { offset } => fixed_value(row, offset as usize, column_type.physical()),
         Slot::Tail { ordinal } => match (row.tail_value(ordinal as usize), column_type) {
             (None, _) => Value::Null,
             (Some(bytes), Type::Varbinary { .. }) => Value::Varbinary(bytes.to_vec()),

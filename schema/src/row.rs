@@ -22,6 +22,9 @@ pub const TAIL_REF_BYTES: usize = 8;
 /// The maximum stored width of a row in a history table. Two such rows fill a chunk.
 pub const HISTORY_ROW_BYTES_MAX: usize = 4080;
 
+/// The maximum total size of the values in a row. VoltDB clients rely on this limit.
+pub const ROW_BYTES_MAX: usize = 2 << 20;
+
 /// The length prefix that represents NULL in a tail.
 pub const TAIL_NULL: u32 = u32::MAX;
 
@@ -80,6 +83,12 @@ impl Layout {
             });
         }
         self
+    }
+
+    /// Returns whether the values of `row` exceed [`ROW_BYTES_MAX`]. Length prefixes do not count.
+    #[inline]
+    pub fn is_too_long(&self, row: RowRef<'_>) -> bool {
+        row.fixed.len() + row.tail.len() > ROW_BYTES_MAX + size_of::<u32>() * self.tail_columns
     }
 
     /// Returns the width of a stored row in bytes: the fixed part plus any tail reference.

@@ -1,4 +1,4 @@
-//! The SQL column types, which match VoltDB's.
+//! The SQL column types: those of VoltDB, plus BOOLEAN and UUID.
 
 use std::fmt;
 
@@ -24,7 +24,14 @@ pub enum Type {
     },
     /// Microseconds since 1970-01-01 UTC.
     Timestamp,
+    /// Stored as the TINYINT 0 or 1.
+    Boolean,
+    /// Stored as a VARCHAR in canonical form: lowercase, with hyphens.
+    Uuid,
 }
+
+/// The type written as `TEXT`, which is the longest VARCHAR.
+pub const TEXT: Type = Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true };
 
 /// The maximum size of a VARCHAR or VARBINARY value in bytes, regardless of the declared length.
 pub const VALUE_BYTES_MAX: u32 = 1 << 20;
@@ -41,16 +48,26 @@ impl Type {
         Type::Varchar { max, in_bytes: in_bytes || max > VARCHAR_CHARACTERS_MAX }
     }
 
+    /// Returns the type that represents this one in rows, in values and in the VoltDB protocol.
+    #[inline]
+    pub const fn physical(self) -> Type {
+        match self {
+            Type::Boolean => Type::TinyInt,
+            Type::Uuid => Type::Varchar { max: 36, in_bytes: true },
+            other => other,
+        }
+    }
+
     /// Returns the width in bytes, or `None` for a variable-length type.
     #[inline]
     pub const fn fixed_width(self) -> Option<usize> {
         match self {
-            Type::TinyInt => Some(1),
+            Type::TinyInt | Type::Boolean => Some(1),
             Type::SmallInt => Some(2),
             Type::Integer => Some(4),
             Type::BigInt | Type::Float | Type::Timestamp => Some(8),
             Type::Decimal => Some(16),
-            Type::Varchar { .. } | Type::Varbinary { .. } => None,
+            Type::Varchar { .. } | Type::Varbinary { .. } | Type::Uuid => None,
         }
     }
 
@@ -85,6 +102,8 @@ impl fmt::Display for Type {
             Type::Varchar { max, in_bytes: false } => write!(f, "VARCHAR({max})"),
             Type::Varbinary { max } => write!(f, "VARBINARY({max})"),
             Type::Timestamp => f.write_str("TIMESTAMP"),
+            Type::Boolean => f.write_str("BOOLEAN"),
+            Type::Uuid => f.write_str("UUID"),
         }
     }
 }

@@ -9,8 +9,12 @@ pub mod number;
 mod order;
 pub mod timestamp;
 
+use crate::types::Type;
+
 pub use arithmetic::{ArithmeticError, ArithmeticOp, arithmetic, float, integer_arithmetic};
-pub use convert::{ConvertError, check_binary_length, check_text_length, convert, decode_hex};
+pub use convert::{
+    ConvertError, check_binary_length, check_text_length, convert, decode_hex, parse_boolean, parse_uuid,
+};
 pub use order::{compare, compare_floats};
 
 /// A fixed-point number with precision 38 and scale 12, equal to `self.0 / 10^12`. `i128::MIN` is reserved
@@ -75,6 +79,17 @@ impl Value {
             Value::BigInt(number) => Some(*number),
             _ => None,
         }
+    }
+
+    /// Returns the truth value if `column_type` is BOOLEAN and the value is not NULL.
+    #[inline]
+    pub fn as_boolean(&self, column_type: Type) -> Option<bool> {
+        self.as_integer().filter(|_| column_type == Type::Boolean).map(|number| number != 0)
+    }
+
+    /// Formats a value of `column_type`. Unlike `to_string`, it writes a BOOLEAN as `true` or `false`.
+    pub fn to_text(&self, column_type: Type) -> String {
+        self.as_boolean(column_type).map_or_else(|| self.to_string(), |truth| truth.to_string())
     }
 
     /// Returns the SQL type name for use in messages.

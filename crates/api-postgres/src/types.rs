@@ -48,6 +48,7 @@ pub(crate) const TYPES: &[PgType] = &[
     pg_type([1184, 1185], ["timestamptz", "timestamp with time zone"], 8, "D", SqlType::Timestamp),
     pg_type([1186, 1187], ["interval", "interval"], 16, "T", SqlType::Interval),
     pg_type([1700, 1231], ["numeric", "numeric"], -1, "N", SqlType::Decimal),
+    pg_type([2950, 2951], ["uuid", "uuid"], 16, "U", SqlType::Uuid),
     pg_type([18, 1002], ["char", "\"char\""], 1, "Z", SqlType::Text),
     pg_type([NAME, 1003], ["name", "name"], 64, "S", SqlType::Text),
     pg_type([OID, 1028], ["oid", "oid"], 4, "N", SqlType::BigInt),
@@ -87,6 +88,7 @@ pub(crate) fn oid_of(sql_type: SqlType) -> u32 {
 /// scale.
 pub(crate) fn of_column(column_type: Type) -> (u32, i64) {
     match column_type {
+        tollgate_schema::types::TEXT => (TEXT, -1),
         Type::Varchar { max, .. } => (VARCHAR, i64::from(max) + 4),
         Type::Decimal => (oid_of(SqlType::Decimal), (38 << 16 | 12) + 4),
         other => (oid_of(other.into()), -1),

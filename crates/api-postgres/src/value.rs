@@ -9,7 +9,7 @@ use crate::{
 use std::io::Write;
 use tollgate_schema::{
     timestamp::{self, MICROS_PER_DAY},
-    value::{Decimal, decimal::DECIMAL_SCALE},
+    value::{Decimal, decimal::DECIMAL_SCALE, decode_hex},
 };
 use tollgate_sql::{Datum, Interval, SqlType, cast};
 
@@ -105,6 +105,9 @@ fn write_binary(out: &mut Vec<u8>, datum: &Datum, sql_type: SqlType) {
             out.extend((micros % MICROS_PER_DAY).to_be_bytes());
             out.extend([(micros / MICROS_PER_DAY) as i32, *months].map(i32::to_be_bytes).as_flattened());
         }
+        (Datum::Text(text), SqlType::Uuid) => {
+            out.extend(decode_hex(&text.replace('-', "")).unwrap_or_default())
+        }
         (Datum::Text(text), _) => out.extend(text.as_bytes()),
         (Datum::Binary(bytes), _) => out.extend(bytes.iter()),
         (Datum::Array(elements), _) => {
@@ -192,7 +195,7 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
                 months: reader.int32(name)?,
             })
         }
-        (SqlType::Binary, _) => return Ok(Datum::Binary(bytes.into())),
+        (SqlType::Binary | SqlType::Uuid, _) => return Ok(Datum::Binary(bytes.into())),
         _ => return text(bytes),
     };
     reader.end(datum)
@@ -238,6 +241,8 @@ fn read_array(bytes: &[u8], element: &PgType) -> Result<Datum> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const UUID: &str = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     use proptest::prelude::*;
 
     fn encode(datum: &Datum, sql_type: SqlType, format: Format) -> Vec<u8> {
@@ -255,6 +260,7 @@ mod tests {
             (Datum::Decimal(Decimal::from_integer(100)), SqlType::Decimal, "100"),
             (Datum::Timestamp(EPOCH_US), SqlType::Timestamp, "2000-01-01 00:00:00+00"),
             (Datum::Timestamp(-500_000), SqlType::Timestamp, "1969-12-31 23:59:59.5+00"),
+            (Datum::text(UUID), SqlType::Uuid, UUID),
             (Datum::Array([true.into(), Datum::Null].into()), SqlType::Boolean.array(), "{t,NULL}"),
         ] {
             assert_eq!(String::from_utf8(encode(&datum, sql_type, Format::Text)).unwrap(), expected);

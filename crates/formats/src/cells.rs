@@ -11,6 +11,7 @@ use tollgate_schema::{
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Cell<'a> {
     Null,
+    Boolean(bool),
     Integer(i64),
     Float(f64),
     Decimal(Decimal),
@@ -24,6 +25,7 @@ pub(crate) enum Cell<'a> {
 /// The type of a column and its location in a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ColumnAccess {
+    Boolean { offset: usize },
     TinyInt { offset: usize },
     SmallInt { offset: usize },
     Integer { offset: usize },
@@ -60,7 +62,8 @@ impl Column {
             (Slot::Fixed { offset }, Type::SmallInt) => ColumnAccess::SmallInt { offset: offset as usize },
             (Slot::Fixed { offset }, Type::Integer) => ColumnAccess::Integer { offset: offset as usize },
             (Slot::Fixed { offset }, Type::BigInt) => ColumnAccess::BigInt { offset: offset as usize },
-            (Slot::Fixed { .. }, Type::Varchar { .. } | Type::Varbinary { .. }) => {
+            (Slot::Fixed { offset }, Type::Boolean) => ColumnAccess::Boolean { offset: offset as usize },
+            (Slot::Fixed { .. }, Type::Varchar { .. } | Type::Uuid | Type::Varbinary { .. }) => {
                 unreachable!("variable-width columns are never in the fixed part of a row")
             }
         };
@@ -93,6 +96,10 @@ impl<'a> Cells<'a> {
     #[inline(always)]
     pub(crate) fn read(&mut self, column: &Column) -> Cell<'a> {
         match column.access {
+            ColumnAccess::Boolean { offset } => match i8::from_le_bytes(self.fixed(offset)) {
+                i8::MIN => Cell::Null,
+                number => Cell::Boolean(number != 0),
+            },
             ColumnAccess::TinyInt { offset } => match i8::from_le_bytes(self.fixed(offset)) {
                 i8::MIN => Cell::Null,
                 number => Cell::Integer(number.into()),

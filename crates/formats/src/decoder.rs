@@ -8,7 +8,7 @@ use crate::{
     options::{Format, Options},
     parameter::ParameterTarget,
     schema::{SchemaSource, SchemaType},
-    selection::Selection,
+    selection::{DeclaredFields, Selection},
 };
 use std::sync::Arc;
 use tollgate_procedures::parameter::Parameter;
@@ -144,6 +144,18 @@ impl Decoder {
             item.map(|item| item.to_json(member.column_type, member.unit_us)).transpose().map_err(error)
         };
         self.members.iter().zip(&reader.selection.slots).map(json).collect()
+    }
+
+    /// Returns the prefix of an Avro or Protobuf record that identifies its type.
+    pub fn record_type<'v>(&self, value: &'v [u8]) -> &'v [u8] {
+        let Reader::Framed(reader) = &self.reader else { return &[] };
+        reader.record_type(value)
+    }
+
+    /// Returns the fields that the writer schema declares for a [`Decoder::record_type`].
+    pub fn declared_fields(&self, record_type: &[u8]) -> Vec<DeclaredFields> {
+        let Reader::Framed(reader) = &self.reader else { return Vec::new() };
+        reader.declared_fields(record_type)
     }
 
     /// Appends the complete parameter set to `out`. The key is always plain text, and is ignored unless

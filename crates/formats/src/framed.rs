@@ -5,7 +5,7 @@ use crate::{
     item::Item,
     protobuf,
     schema::{Parsed, Schema, SchemaSource, SchemaType, contain_panic},
-    selection::{Selected, Selection},
+    selection::{DeclaredFields, Selected, Selection},
 };
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
@@ -80,6 +80,28 @@ impl FramedReader {
 
     pub(crate) fn cached_bytes(&self) -> usize {
         self.schemas.values().map(|schema| schema.bytes.max(SCHEMA_BYTES_MIN)).sum()
+    }
+
+    fn reader_of<'m>(&self, message: &'m [u8]) -> Option<(&Reader, &'m [u8])> {
+        let (id, data) = split_header(message)?;
+        Some((self.schemas.get(&id)?.reader.as_ref().ok()?, data))
+    }
+
+    pub(crate) fn record_type<'m>(&self, message: &'m [u8]) -> &'m [u8] {
+        let data = match self.reader_of(message) {
+            Some((Reader::Avro(_), data)) => data,
+            Some((Reader::Protobuf(reader), data)) => reader.skip_indexes(data),
+            None => message,
+        };
+        &message[..message.len() - data.len()]
+    }
+
+    pub(crate) fn declared_fields(&self, record_type: &[u8]) -> Vec<DeclaredFields> {
+        match self.reader_of(record_type) {
+            Some((Reader::Avro(reader), _)) => reader.declared_fields(),
+            Some((Reader::Protobuf(reader), indexes)) => reader.declared_fields(indexes),
+            None => Vec::new(),
+        }
     }
 
     pub(crate) fn read(&self, message: &[u8]) -> Result<Selected<Item>, DecodeError> {

@@ -71,7 +71,9 @@ impl Item {
         let target = parameter.parameter_type;
         match (self, target) {
             (Item::Null, _) => parameter.null(writer),
-            (Item::Boolean(value), _) if target.is_integer() => parameter.integer(i64::from(*value), writer),
+            (Item::Boolean(value), _) if target.physical().is_integer() => {
+                parameter.integer(i64::from(*value), writer)
+            }
             (Item::Boolean(_), _) => Err(format!("cannot convert a boolean to {target}")),
             (Item::Integer(number), Type::Timestamp) => parameter.timestamp(*number, writer),
             (Item::Integer(number), _) => parameter.integer(*number, writer),
@@ -143,7 +145,7 @@ impl Item {
             (Item::Binary(bytes), Type::Varchar { .. }) => {
                 Json::from(crate::parameter::utf8(bytes)?).to_string()
             }
-            (Item::Binary(bytes), Type::Varbinary { .. }) => hex(bytes),
+            (Item::Binary(bytes), Type::Varbinary { .. } | Type::Uuid) => hex(bytes),
             (Item::Uuid(uuid), Type::Varbinary { .. }) => hex(uuid.as_bytes()),
             (Item::Uuid(uuid), _) => format!("\"{uuid}\""),
             (Item::Object { is_empty }, _) => if *is_empty { "{}" } else { r#"{"":0}"# }.to_owned(),

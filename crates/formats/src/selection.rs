@@ -93,6 +93,40 @@ impl Selection {
     }
 }
 
+/// The fields that a schema declares for a record, or for a nested record that a wanted path enters.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DeclaredFields {
+    pub parent: Vec<String>,
+    pub names: Vec<String>,
+}
+
+impl Selection {
+    /// Lists the fields of the record type `root` and of its nested types. `fields` returns the name and the
+    /// possible record types of each field of a type.
+    pub(crate) fn declared_fields<T>(
+        &self,
+        root: Vec<T>,
+        fields: impl Fn(T, Position) -> Vec<(String, Vec<T>)>,
+    ) -> Vec<DeclaredFields> {
+        /// Recursive unions can reach exponentially many types.
+        const TYPES_MAX: usize = 64;
+        let mut pending = Vec::from_iter(root.into_iter().map(|it| (it, Position::ROOT, Vec::new())));
+        let mut found = Vec::new();
+        while let Some((record, position, parent)) = pending.pop().filter(|_| found.len() < TYPES_MAX) {
+            let mut names = Vec::new();
+            for (name, types) in fields(record, position) {
+                if let Some(inner) = self.find(position, &name).filter(|inner| self.has_children(*inner)) {
+                    let path = Vec::from_iter(parent.iter().chain([&name]).cloned());
+                    pending.extend(types.into_iter().map(|it| (it, inner, path.clone())));
+                }
+                names.push(name);
+            }
+            found.push(DeclaredFields { parent, names });
+        }
+        found
+    }
+}
+
 /// The selected values of one record.
 pub(crate) struct Selected<T>(Vec<Option<Match<T>>>);
 

@@ -1,4 +1,4 @@
-//! Casts and arithmetic for query-only types such as BOOLEAN, INTERVAL and arrays. Column types share their
+//! Casts and arithmetic for query-only types such as DATE, INTERVAL and arrays. Column types share their
 //! implementation with materialized views, in [`tollgate_schema::expression::scalar`] and
 //! [`tollgate_schema::value`].
 
@@ -65,11 +65,8 @@ pub(crate) fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
 }
 
 fn parse_boolean(text: &str) -> Result<bool> {
-    match text.trim().to_ascii_lowercase().as_str() {
-        "t" | "true" | "yes" | "on" | "1" => Ok(true),
-        "f" | "false" | "no" | "off" | "0" => Ok(false),
-        _ => Err(SqlError::value(format!("invalid input for type BOOLEAN: '{text:.40}'"))),
-    }
+    value::parse_boolean(text)
+        .ok_or_else(|| SqlError::value(format!("invalid input for type BOOLEAN: '{text:.40}'")))
 }
 
 /// Parses an array literal such as `{a,"b c",NULL}` into an array of strings.

@@ -91,6 +91,11 @@ impl Datum {
         if let Datum::Array(elements) = self { elements } else { &[] }
     }
 
+    /// Converts a value of `column_type`.
+    pub fn from_column(value: &Value, column_type: tollgate_schema::types::Type) -> Datum {
+        value.as_boolean(column_type).map_or_else(|| Datum::from(value), Datum::Boolean)
+    }
+
     /// Converts to a column value. Booleans become 0 or 1, and intervals and arrays become strings.
     pub fn to_value(&self) -> Value {
         match self {

@@ -28,6 +28,8 @@ pub enum SqlType {
     Timestamp,
     Interval,
     Text,
+    /// A string in the canonical form of a UUID.
+    Uuid,
     Binary,
     /// An integer array with zero-based subscripts, like PostgreSQL's `int2vector`.
     Vector,
@@ -39,9 +41,9 @@ impl SqlType {
     /// Returns the array type with this element type. An array type is returned unchanged.
     pub fn array(self) -> SqlType {
         use SqlType::*;
-        static ELEMENTS: [SqlType; 13] = [
+        static ELEMENTS: [SqlType; 14] = [
             Unknown, Boolean, TinyInt, SmallInt, Integer, BigInt, Decimal, Float, Date, Timestamp, Interval,
-            Text, Binary,
+            Text, Uuid, Binary,
         ];
         let own = if let Reference(_) = self { BigInt } else { self };
         ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
@@ -92,6 +94,7 @@ impl SqlType {
             (SqlType::Vector, SqlType::Array(_)) => SqlType::BigInt.array().common(high),
             _ if low == high || low == SqlType::Unknown => Some(high),
             _ if low.is_number() && high.is_number() => Some(high),
+            (SqlType::Text, SqlType::Uuid) => Some(high),
             // VoltDB interprets an integer as microseconds since the Unix epoch.
             (_, SqlType::Timestamp) if low.is_integer() || low == SqlType::Date => Some(high),
             _ => None,
@@ -101,7 +104,9 @@ impl SqlType {
     /// Returns a column type that can store any value of this type after [`Datum::to_value`].
     pub fn column_type(self) -> Type {
         match self {
-            SqlType::Boolean | SqlType::TinyInt => Type::TinyInt,
+            SqlType::Boolean => Type::Boolean,
+            SqlType::Uuid => Type::Uuid,
+            SqlType::TinyInt => Type::TinyInt,
             SqlType::SmallInt => Type::SmallInt,
             SqlType::Integer => Type::Integer,
             SqlType::Reference(_) | SqlType::BigInt => Type::BigInt,
@@ -122,6 +127,7 @@ impl SqlType {
         }
         Some(match name {
             "boolean" | "bool" => SqlType::Boolean,
+            "uuid" => SqlType::Uuid,
             "tinyint" => SqlType::TinyInt,
             "smallint" | "int2" => SqlType::SmallInt,
             "integer" | "int" | "int4" => SqlType::Integer,
@@ -154,6 +160,8 @@ impl From<Type> for SqlType {
             Type::Varchar { .. } => SqlType::Text,
             Type::Varbinary { .. } => SqlType::Binary,
             Type::Timestamp => SqlType::Timestamp,
+            Type::Boolean => SqlType::Boolean,
+            Type::Uuid => SqlType::Uuid,
         }
     }
 }

@@ -133,6 +133,9 @@ impl<'a> Conversion<'a> {
                 }
             }
         }
+        if self.new.layout.is_too_long(image.as_ref()) {
+            return Err(crate::WriteError::RowTooLong { table: self.table }.into());
+        }
         Ok(image.as_ref())
     }
 }

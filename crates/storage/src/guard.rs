@@ -131,6 +131,9 @@ impl Store {
     #[inline]
     pub(crate) fn guard_row(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
         self.guard_space()?;
+        if self.shapes[usize::from(table)].layout.is_too_long(row) {
+            return Err(WriteError::RowTooLong { table });
+        }
         if let Some(tokens) = &self.guard.tokens
             && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
         {

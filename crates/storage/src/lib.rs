@@ -118,6 +118,11 @@ pub enum WriteError {
     /// A value that exceeds its column's length, detected by the typed API before the row reaches the store.
     #[error("value is too long for column {column} of table {table}")]
     TooLong { table: TableId, column: u16 },
+    /// A malformed UUID, detected by the typed API before the row reaches the store.
+    #[error("column {column} of table {table} requires a lowercase UUID with hyphens")]
+    NotAUuid { table: TableId, column: u16 },
+    #[error("row is too long for table {table}")]
+    RowTooLong { table: TableId },
     /// A procedure wrote a row to a partition that does not own its key.
     #[error("cannot write to table {table}: the row belongs to another partition")]
     OtherPartition { table: TableId },
@@ -195,6 +200,15 @@ impl WriteError {
             WriteError::NotNull { table, column } => {
                 let table = catalog.table(table);
                 format!("{}.{} must not be NULL", table.name, table.columns[usize::from(column)].name)
+            }
+            WriteError::NotAUuid { table, column } => {
+                let table = catalog.table(table);
+                let column = &table.columns[usize::from(column)].name;
+                format!("{}.{column} requires a lowercase UUID with hyphens", table.name)
+            }
+            WriteError::RowTooLong { table } => {
+                let (name, limit) = (&catalog.table(table).name, tollgate_schema::row::ROW_BYTES_MAX);
+                format!("row is too long for {name}: shorten its values to {limit} bytes in total")
             }
             WriteError::TooLong { table, column } => {
                 let table = catalog.table(table);

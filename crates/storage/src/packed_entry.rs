@@ -32,7 +32,8 @@ impl PackedLayout {
         let (mut parts, mut zeros, mut shift) = (Vec::new(), 0, u128::BITS);
         for column in columns {
             let Slot::Fixed { offset } = column.slot else { return None };
-            let is_integer = column.column_type.is_integer() || column.column_type == Type::Timestamp;
+            let is_integer =
+                column.column_type.physical().is_integer() || column.column_type == Type::Timestamp;
             let width = column.width().filter(|_| is_integer)?;
             zeros |= 1 << shift.checked_sub(1)?;
             shift = shift.checked_sub(8 * width as u32)?;

@@ -76,7 +76,7 @@ impl Shape {
             .columns
             .iter()
             .filter(|c| c.column_type.fixed_width().is_none())
-            .map(|c| matches!(c.column_type, Type::Varchar { .. }))
+            .map(|c| matches!(c.column_type.physical(), Type::Varchar { .. }))
             .collect();
         let key_is_fixed = key.iter().all(|column| column.width().is_some());
         let partitioning = Partitioning::of(table);

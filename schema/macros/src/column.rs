@@ -30,7 +30,20 @@ pub(crate) fn columns(table: &TableDef) -> Vec<Column<'_>> {
 
 impl Column<'_> {
     pub(crate) fn is_text(&self) -> bool {
-        matches!(self.def.column_type, Type::Varchar { .. })
+        matches!(self.def.column_type, Type::Varchar { .. } | Type::Uuid)
+    }
+
+    fn is_boolean(&self) -> bool {
+        self.def.column_type == Type::Boolean
+    }
+
+    /// Generates an expression that converts `value` of a fixed-width column to the type that is stored.
+    fn stored(&self, value: &TokenStream) -> TokenStream {
+        match (self.is_boolean(), self.def.nullable) {
+            (true, true) => quote!(#value.map(i8::from)),
+            (true, false) => quote!(i8::from(#value)),
+            (false, _) => value.clone(),
+        }
     }
 
     pub(crate) fn is_in_tail(&self) -> bool {
@@ -46,7 +59,8 @@ impl Column<'_> {
             Type::BigInt | Type::Timestamp => quote!(i64),
             Type::Float => quote!(f64),
             Type::Decimal => quote!(__schema::value::Decimal),
-            Type::Varchar { .. } => quote!(&#lifetime str),
+            Type::Boolean => quote!(bool),
+            Type::Varchar { .. } | Type::Uuid => quote!(&#lifetime str),
             Type::Varbinary { .. } => quote!(&#lifetime [u8]),
         }
     }
@@ -74,10 +88,13 @@ impl Column<'_> {
         match self.slot {
             Slot::Fixed { offset } => {
                 let offset = offset as usize;
-                if self.def.nullable {
-                    quote!(__schema::typed::load_nullable(#fixed, #offset))
-                } else {
-                    quote!(__schema::typed::load(#fixed, #offset))
+                match (self.is_boolean(), self.def.nullable) {
+                    (true, true) => {
+                        quote!(__schema::typed::load_nullable(#fixed, #offset).map(i8::is_positive))
+                    }
+                    (true, false) => quote!(i8::is_positive(__schema::typed::load(#fixed, #offset))),
+                    (false, true) => quote!(__schema::typed::load_nullable(#fixed, #offset)),
+                    (false, false) => quote!(__schema::typed::load(#fixed, #offset)),
                 }
             }
             Slot::Tail { ordinal } => {
@@ -95,7 +112,7 @@ impl Column<'_> {
     /// Generates a statement that stores `value` in the array `fixed`. The column must be fixed-width.
     pub(crate) fn write(&self, fixed: &TokenStream, value: &TokenStream) -> TokenStream {
         let Slot::Fixed { offset } = self.slot else { unreachable!("expected a fixed-width column") };
-        let offset = offset as usize;
+        let (offset, value) = (offset as usize, self.stored(value));
         if self.def.nullable {
             quote!(__schema::typed::store_nullable(#fixed, #offset, #value);)
         } else {
@@ -107,7 +124,7 @@ impl Column<'_> {
     /// is the table ID. Generates nothing for nullable or variable-length columns.
     pub(crate) fn null_check(&self, fixed: &TokenStream, table: &TokenStream) -> TokenStream {
         let Slot::Fixed { offset } = self.slot else { return TokenStream::new() };
-        if self.def.nullable {
+        if self.def.nullable || self.is_boolean() {
             return TokenStream::new();
         }
         let (offset, position) = (offset as usize, self.position as u16);
@@ -125,7 +142,7 @@ impl Column<'_> {
         }
     }
 
-    /// Generates a statement that returns an error if `value` (`&str` or `&[u8]`) is too long.
+    /// Generates a statement that returns an error if `value` (`&str` or `&[u8]`) does not fit the column.
     pub(crate) fn length_check(&self, value: &TokenStream, table: &TokenStream) -> TokenStream {
         let position = self.position as u16;
         match self.def.column_type {
@@ -135,6 +152,7 @@ impl Column<'_> {
             Type::Varbinary { max } => quote! {
                 __schema::typed::check_binary(#value, #max, #table, #position)?;
             },
+            Type::Uuid => quote!(__schema::typed::check_uuid(#value, #table, #position)?;),
             _ => TokenStream::new(),
         }
     }
@@ -146,12 +164,9 @@ impl Column<'_> {
             let bytes = self.bytes(&quote!(#name));
             return quote!(__schema::typed::push_text_key(#bytes, #key););
         }
-        let value = if self.def.nullable {
-            let value_type = self.value_type(&TokenStream::new());
-            quote!(#name.unwrap_or(<#value_type as __schema::typed::Scalar>::NULL))
-        } else {
-            quote!(#name)
-        };
+        let value = self.stored(&quote!(#name));
+        let value =
+            if self.def.nullable { quote!(#value.unwrap_or(__schema::typed::Scalar::NULL)) } else { value };
         let column_type = type_expression(self.def.column_type);
         quote!(__schema::typed::push_key(#value, #column_type, #key);)
     }
@@ -180,6 +195,8 @@ impl Column<'_> {
                 let value_type = self.value_type(&TokenStream::new());
                 quote!(<#value_type as ::core::default::Default>::default())
             }
+            Value::TinyInt(0) if self.is_boolean() => quote!(false),
+            Value::TinyInt(_) if self.is_boolean() => quote!(true),
             Value::TinyInt(number) => quote!(#number),
             Value::SmallInt(number) => quote!(#number),
             Value::Integer(number) => quote!(#number),
@@ -206,6 +223,8 @@ pub(crate) fn type_expression(column_type: Type) -> TokenStream {
         Type::SmallInt => quote!(__schema::types::Type::SmallInt),
         Type::Integer => quote!(__schema::types::Type::Integer),
         Type::BigInt => quote!(__schema::types::Type::BigInt),
+        Type::Boolean => quote!(__schema::types::Type::Boolean),
+        Type::Uuid => quote!(__schema::types::Type::Uuid),
         Type::Float => quote!(__schema::types::Type::Float),
         Type::Decimal => quote!(__schema::types::Type::Decimal),
         Type::Timestamp => quote!(__schema::types::Type::Timestamp),

@@ -155,7 +155,7 @@ mod tests {
         check(
             quote!(mod m { "CREATE TABLE t (\n  a INTEGRE\n);" }),
             expect![[r#"
-            expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, VARBINARY or TIMESTAMP), found `INTEGRE`
+            expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN or UUID), found `INTEGRE`
              --> DDL:1:24
               |
             1 |   a INTEGRE

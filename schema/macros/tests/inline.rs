@@ -25,6 +25,8 @@ tollgate_schema_macros::schema! {
         CREATE TABLE bare (a INTEGER, b VARCHAR);
         CREATE TABLE store (key SMALLINT NOT NULL, row VARCHAR(9) NOT NULL, change BIGINT, PRIMARY KEY (key, row));
         CREATE VIEW totals AS SELECT COUNT(*) n, MAX(a + 1) most, MAX(b) word FROM bare;
+        CREATE TABLE flags (id UUID, lit BOOLEAN DEFAULT TRUE, seen BOOLEAN, PRIMARY KEY (id, lit));
+        CREATE INDEX flags_by_seen ON flags (seen);
         "#
     }
 }
@@ -146,4 +148,16 @@ fn ungrouped_view_has_one_row() {
     assert_eq!(total(&mut tx), Some((0, None, false)));
     tx.bare().insert(Bare { a: Some(7), b: Some("b") }).expect("the row is valid");
     assert_eq!(total(&mut tx), Some((1, Some(8), true)));
+}
+
+#[test]
+fn booleans_and_uuids() {
+    let (mut tx, id) = (transaction(), "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11");
+    tx.flags().insert(mine::Flags { id, ..Default::default() }).unwrap();
+    assert_eq!(tx.flags().get(id, true).unwrap().seen(), None);
+    tx.flags().update(id, true, |row| row.set_seen(Some(false))).unwrap();
+    let row = tx.flags().get(id, true).unwrap();
+    assert_eq!((row.lit(), row.seen()), (true, Some(false)));
+    assert!(tx.flags().get(id, false).is_none());
+    assert!(tx.flags().insert(mine::Flags { id: &id.to_uppercase(), ..Default::default() }).is_err());
 }

@@ -15,7 +15,7 @@ pub const TIMESTAMP: i8 = 11;
 pub const DATE: i8 = 12;
 pub const TABLE: i8 = 21;
 pub const DECIMAL: i8 = 22;
-/// A boolean, decoded as TINYINT. Columns never have this type.
+/// A boolean, decoded as TINYINT. VoltDB clients cannot read result columns of this type.
 pub const BOOLEAN: i8 = 23;
 pub const VARBINARY: i8 = 25;
 pub const GEOGRAPHY_POINT: i8 = 26;
@@ -28,13 +28,13 @@ pub const OMITTED: i8 = 100;
 /// Returns the code for a column type.
 pub const fn of(column_type: Type) -> i8 {
     match column_type {
-        Type::TinyInt => TINYINT,
+        Type::TinyInt | Type::Boolean => TINYINT,
         Type::SmallInt => SMALLINT,
         Type::Integer => INTEGER,
         Type::BigInt => BIGINT,
         Type::Float => FLOAT,
         Type::Decimal => DECIMAL,
-        Type::Varchar { .. } => STRING,
+        Type::Varchar { .. } | Type::Uuid => STRING,
         Type::Varbinary { .. } => VARBINARY,
         Type::Timestamp => TIMESTAMP,
     }
@@ -44,7 +44,8 @@ pub const fn of(column_type: Type) -> i8 {
 /// VARBINARY get the maximum length.
 pub const fn to_type(code: i8) -> Option<Type> {
     Some(match code {
-        TINYINT | BOOLEAN => Type::TinyInt,
+        TINYINT => Type::TinyInt,
+        BOOLEAN => Type::Boolean,
         SMALLINT => Type::SmallInt,
         INTEGER => Type::Integer,
         BIGINT => Type::BigInt,

@@ -10,6 +10,10 @@ use super::{
 /// The application status used when the procedure does not set one.
 pub const APP_STATUS_NOT_SET: i8 = i8::MIN;
 
+/// The start of an application status text that lists which TINYINT columns of an `@AdHoc` result are
+/// booleans. Each is written as a space and `table.column`, with zero-based positions.
+pub const BOOLEAN_COLUMNS: &str = "BOOLEAN columns:";
+
 mod present {
     pub(super) const STATUS_TEXT: u8 = 0x20;
     pub(super) const EXCEPTION: u8 = 0x40;

@@ -15,7 +15,7 @@ impl fmt::Display for Position {
     }
 }
 
-/// The first syntax or validation error in a DDL script.
+/// A syntax or validation error in a DDL script.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}, column {column}: {message}")]
 pub struct DdlError {

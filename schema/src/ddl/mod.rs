@@ -52,8 +52,13 @@ pub fn parse(text: &str) -> Result<Catalog, DdlError> {
     Ok(catalog)
 }
 
-fn check_alter_count(catalog: &Catalog, text: &str, statements: &[Statement]) -> Result<(), DdlError> {
-    let count = statements.iter().filter(|statement| matches!(statement, Statement::AlterTable(_))).count();
+fn check_alter_count<'a>(
+    catalog: &Catalog,
+    text: &str,
+    statements: impl IntoIterator<Item = &'a Statement>,
+) -> Result<(), DdlError> {
+    let count =
+        statements.into_iter().filter(|statement| matches!(statement, Statement::AlterTable(_))).count();
     if count == 0 {
         return Ok(());
     }
@@ -85,6 +90,51 @@ pub fn extend(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlE
     warnings.sort_by_key(|warning| warning.at);
     *catalog = builder.finish();
     Ok(warnings)
+}
+
+/// Returns up to 50 errors of a script that [`extend`] rejects, in source order. A statement that refers to
+/// an invalid table, stream or view is checked only for syntax.
+pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
+    const ERRORS_MAX: usize = 50;
+    let attempts = read::recovery::attempts(text, ERRORS_MAX).and_then(|attempts| {
+        check_alter_count(catalog, text, attempts.iter().flat_map(|attempt| &attempt.result))?;
+        Ok(attempts)
+    });
+    let attempts = match attempts {
+        Ok(attempts) => attempts,
+        Err(error) => return vec![error],
+    };
+    let mut builder = check::Builder::new(catalog.clone());
+    let (mut errors, mut invalid) = (Vec::new(), std::collections::BTreeSet::new());
+    for read::recovery::Attempt { words, result } in attempts {
+        match result {
+            Err(syntax_errors) => errors.extend(syntax_errors),
+            Ok(_) if words.iter().any(|word| invalid.contains(word)) => {}
+            Ok(statement) => {
+                let Err(error) = builder.apply(&statement) else { continue };
+                errors.push(error);
+                let columns = match &statement {
+                    Statement::CreateTable(create) => &create.columns[..],
+                    Statement::CreateStream(create) => &create.columns,
+                    // The statement may be partly applied.
+                    Statement::AlterTable(_) | Statement::Drop(_) => break,
+                    _ => &[],
+                };
+                errors.extend(columns.iter().filter_map(|column| check::checked_column(column).err()));
+            }
+        }
+        if let [verb, kind, rest @ ..] = &words[..]
+            && verb != "PARTITION"
+            && ["TABLE", "STREAM", "VIEW"].contains(&kind.as_str())
+        {
+            invalid
+                .extend(rest.iter().find(|word| !["IF", "NOT", "EXISTS"].contains(&word.as_str())).cloned());
+        }
+    }
+    errors.sort_by_key(|error| (error.line, error.column));
+    errors.dedup();
+    errors.truncate(ERRORS_MAX);
+    errors
 }
 
 /// Applies DDL to a catalog that already has data and returns any warnings. Table IDs stay stable.

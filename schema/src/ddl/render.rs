@@ -12,6 +12,7 @@ use crate::{
         QueryView, RoleDef, TableDef, TableKind, TopicDef, TopicSource, Ttl, ViewDef,
     },
     task::TaskDef,
+    types::Type,
     value::{Value, timestamp},
 };
 
@@ -211,7 +212,7 @@ fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
             out.write_str(" DEFAULT NOW")?;
         } else if column.default != Value::Null {
             out.write_str(" DEFAULT ")?;
-            write_literal(out, &column.default)?;
+            write_typed_literal(out, &column.default, column.column_type)?;
         }
         if !column.nullable {
             out.write_str(" NOT NULL")?;
@@ -227,6 +228,13 @@ fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
         }
     }
     Ok(())
+}
+
+fn write_typed_literal(out: &mut String, value: &Value, value_type: Type) -> fmt::Result {
+    match value.as_boolean(value_type) {
+        Some(truth) => out.write_str(if truth { "TRUE" } else { "FALSE" }),
+        None => write_literal(out, value),
+    }
 }
 
 fn write_literal(out: &mut String, value: &Value) -> fmt::Result {

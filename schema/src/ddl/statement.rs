@@ -73,6 +73,7 @@ pub(super) struct Literal {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum LiteralKind {
     Null,
+    Boolean(bool),
     /// The number's text, including its sign.
     Number(String),
     Text(String),

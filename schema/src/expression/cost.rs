@@ -65,7 +65,7 @@ impl Cost<'_> {
     /// Adds an expression, and returns the approximate maximum length of its value.
     fn add(&mut self, expression: &Expression) -> u64 {
         let length = match expression {
-            Expression::Column(column) => match self.table.columns[*column].column_type {
+            Expression::Column(column) => match self.table.columns[*column].column_type.physical() {
                 Type::Varchar { max, in_bytes: false } if self.is_widest => 4 * u64::from(max),
                 Type::Varchar { max, .. } | Type::Varbinary { max } if self.is_widest => max.into(),
                 _ => 0,

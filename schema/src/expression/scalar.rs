@@ -24,6 +24,7 @@ pub fn cast(value: &Value, to: Type) -> Result<Value, ConvertError> {
         (Value::Varchar(text), Type::Varbinary { .. }) if text.starts_with("\\x") => {
             convert(&Value::from(&text[2..]), to)
         }
+        (_, Type::Boolean) if value.as_integer().is_some() => Ok(value.as_boolean(to).into()),
         _ => convert(value, to),
     }
 }

@@ -12,6 +12,10 @@ pub enum ConvertError {
     Malformed { value: String, wanted: Type },
     #[error("cannot convert '{value}' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]
     NotATimestamp { value: String },
+    #[error("cannot convert '{value}' to BOOLEAN: expected true or false")]
+    NotABoolean { value: String },
+    #[error("cannot convert '{value}' to UUID: expected 32 hexadecimal digits, with or without hyphens")]
+    NotAUuid { value: String },
     #[error("a value of {length} {unit} is too long for {wanted}")]
     TooLong { length: usize, unit: &'static str, wanted: Type },
     #[error("cannot convert {from} to {wanted}")]
@@ -24,6 +28,7 @@ pub enum ConvertError {
 /// - Integers convert to any numeric type, and to TIMESTAMP as microseconds.
 /// - Other numbers convert to integers only if they have no fractional part.
 /// - Strings are parsed. VARBINARY expects hexadecimal digits.
+/// - The numbers 0 and 1 convert to BOOLEAN, and 16 bytes convert to UUID.
 ///
 /// # Errors
 ///
@@ -39,7 +44,58 @@ pub fn convert(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
         Type::Varchar { max, in_bytes } => varchar(value, max, in_bytes),
         Type::Varbinary { max } => varbinary(value, max),
         Type::Timestamp => to_timestamp(value),
+        Type::Boolean => boolean(value),
+        Type::Uuid => uuid(value),
     }
+}
+
+fn boolean(value: &Value) -> Result<Value, ConvertError> {
+    if let Value::Varchar(text) = value
+        && let Some(truth) = parse_boolean(text)
+    {
+        return Ok(truth.into());
+    }
+    match float(value) {
+        Ok(Value::Float(number @ (0.0 | 1.0))) => Ok((number == 1.0).into()),
+        _ => Err(ConvertError::NotABoolean { value: abbreviate(value) }),
+    }
+}
+
+/// Parses PostgreSQL's spellings of a boolean, ignoring case and surrounding whitespace.
+pub fn parse_boolean(text: &str) -> Option<bool> {
+    const SPELLINGS: [[&str; 2]; 6] =
+        [["false", "true"], ["0", "1"], ["f", "t"], ["no", "yes"], ["n", "y"], ["off", "on"]];
+    let text = text.trim();
+    SPELLINGS.as_flattened().iter().position(|word| word.eq_ignore_ascii_case(text)).map(|at| at % 2 == 1)
+}
+
+fn uuid(value: &Value) -> Result<Value, ConvertError> {
+    let canonical = match value {
+        Value::Varchar(text) => parse_uuid(text),
+        Value::Varbinary(bytes) if bytes.len() == 16 => parse_uuid(&value.to_string()),
+        Value::Varbinary(bytes) => str::from_utf8(bytes).ok().and_then(parse_uuid),
+        _ => None,
+    };
+    canonical.map(Value::Varchar).ok_or_else(|| ConvertError::NotAUuid { value: abbreviate(value) })
+}
+
+/// Returns the canonical form of a UUID. As in PostgreSQL, the input may use either case, be enclosed in
+/// braces, and have a hyphen after any group of four digits.
+pub fn parse_uuid(text: &str) -> Option<String> {
+    let text = text.trim();
+    let mut rest = text.strip_prefix('{').and_then(|inner| inner.strip_suffix('}')).unwrap_or(text);
+    let mut canonical = String::with_capacity(36);
+    for group in 0..8 {
+        let digits;
+        (digits, rest) = rest.strip_prefix('-').filter(|_| group > 0).unwrap_or(rest).split_at_checked(4)?;
+        if !digits.bytes().all(|digit| digit.is_ascii_hexdigit()) {
+            return None;
+        }
+        canonical.extend((2..6).contains(&group).then_some('-'));
+        canonical.push_str(digits);
+    }
+    canonical.make_ascii_lowercase();
+    rest.is_empty().then_some(canonical)
 }
 
 fn integer(value: &Value, wanted: Type) -> Result<Value, ConvertError> {
@@ -247,6 +303,30 @@ mod tests {
         check(text("1970-01-02"), Type::Timestamp, Ok(Value::Timestamp(86_400_000_000)));
         let expected = "cannot convert 'soon' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]";
         check(text("soon"), Type::Timestamp, Err(expected));
+    }
+
+    #[test]
+    fn booleans() {
+        for (value, truth) in
+            [(text(" True"), true), (text("N"), false), (text("1.0"), true), (0.into(), false)]
+        {
+            check(value, Type::Boolean, Ok(truth.into()));
+        }
+        check(Value::TinyInt(2), Type::Boolean, Err("cannot convert '2' to BOOLEAN: expected true or false"));
+    }
+
+    #[test]
+    fn uuids() {
+        let canonical = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
+        let digits = canonical.replace('-', "");
+        let braced = text("{A0EE-BC99-9C0B4EF8-BB6D6BB9-BD38-0A11}");
+        for value in [text(canonical), text(&digits), braced, decode_hex(&digits).into()] {
+            check(value, Type::Uuid, Ok(text(canonical)));
+        }
+        for (from, to) in [("a0", "-a0"), ("a0", "{a0"), ("11", "11-"), ("11", "1"), ("eb", "é"), ("f", "g")]
+        {
+            assert_eq!(parse_uuid(&canonical.replace(from, to)), None, "{to}");
+        }
     }
 
     #[test]

@@ -98,7 +98,7 @@ impl Attribute {
             Value::Null => None,
             Value::Varbinary(_) => Some(format!("'\\x{}'", column.default)),
             Value::Varchar(_) | Value::Timestamp(_) => Some(quote_text(&column.default.to_string())),
-            number => Some(number.to_string()),
+            other => Some(other.to_text(column.column_type)),
         };
         let description =
             column.personal.then_some("Personal data: masked for roles without the PERSONAL permission.");

@@ -31,6 +31,7 @@ enum SqlTypeDef {
     Timestamp,
     Interval,
     Text,
+    Uuid,
     Binary,
     Vector,
     Array(#[serde(serialize_with = "SqlTypeDef::serialize", deserialize_with = "element")] Element),
@@ -60,6 +61,8 @@ enum TypeDef {
     Varchar { max: u32, in_bytes: bool },
     Varbinary { max: u32 },
     Timestamp,
+    Boolean,
+    Uuid,
 }
 
 #[derive(Serialize, Deserialize)]

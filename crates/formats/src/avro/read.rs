@@ -7,7 +7,7 @@ use super::schema::{Schema, fixed_size, underlying};
 use crate::{
     framed::field_error,
     item::Item,
-    selection::{Position, Selected, Selection},
+    selection::{DeclaredFields, Position, Selected, Selection},
 };
 use apache_avro::{
     Schema as Node, Uuid, error::Details, reader::datum::GenericDatumReader, schema::RecordSchema, util,
@@ -60,6 +60,26 @@ impl Reader {
             }
         }
         Reader { schema, selection, top_level }
+    }
+
+    /// Lists the schema's fields. A field that is selected by an alias appears under that alias.
+    pub(crate) fn declared_fields(&self) -> Vec<DeclaredFields> {
+        self.selection.declared_fields(self.records(self.schema.root()), |record, position| {
+            let fields = record.fields.iter().zip(&self.schema.annotations(&record.name).fields);
+            Vec::from_iter(fields.map(|(field, annotations)| {
+                let mut names = [&field.name].into_iter().chain(&annotations.aliases);
+                let name = names.find(|name| self.selection.find(position, name).is_some());
+                (name.unwrap_or(&field.name).clone(), self.records(&field.schema))
+            }))
+        })
+    }
+
+    fn records<'s>(&'s self, node: &'s Node) -> Vec<&'s RecordSchema> {
+        match self.schema.resolve(node) {
+            Node::Record(record) => vec![record],
+            Node::Union(union) => union.variants().iter().flat_map(|variant| self.records(variant)).collect(),
+            _ => Vec::new(),
+        }
     }
 
     pub(crate) fn read(self: &Arc<Self>, data: &[u8]) -> Result<Selected<Item>, String> {

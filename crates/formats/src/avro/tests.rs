@@ -427,3 +427,23 @@ fn eviction_counts_references_and_spares_clones() {
     assert_eq!(decoded(&decoder, None, Some(&[0; 6])), Err(DecodeError::UnknownSchema { id: 0 }));
     assert_eq!(decoded(&in_use, None, Some(&[0; 6])), Ok(vec![Value::Integer(0)]));
 }
+
+#[test]
+fn booleans_and_uuids_round_trip_in_every_format() {
+    let table = table("CREATE STREAM s (a BOOLEAN NOT NULL, b BOOLEAN, c BOOLEAN, d UUID)");
+    let values = [true.into(), false.into(), Value::Null, "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11".into()];
+    for (format, start) in
+        [("avro", "\0\0\0\0\0\x01\x02\0\0"), ("csv", "true,false,,a0"), ("json", r#"{"A":true,"B":false,"#)]
+    {
+        let options = options(&[("topic.format", format)]);
+        let encoder = Encoder::new(&table, &[], &options).unwrap();
+        let mut decoder = Decoder::new(&parameters_of(&table), &options).unwrap();
+        if let Some(schema) = encoder.value_schema() {
+            add_schema(&mut decoder, 0, schema);
+        }
+        let mut message = Vec::new();
+        encoder.value(row(&table, &values).as_ref(), &mut message);
+        assert!(message.starts_with(start.as_bytes()), "{format}: {message:?}");
+        assert_eq!(decoded(&decoder, None, Some(&message)).unwrap(), values);
+    }
+}

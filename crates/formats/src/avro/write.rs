@@ -3,10 +3,11 @@
 //! | Column type | Avro type |
 //! |---|---|
 //! | TINYINT, SMALLINT, INTEGER | `int` |
+//! | BOOLEAN | `boolean` |
 //! | BIGINT | `long` |
 //! | FLOAT | `double` |
 //! | DECIMAL | `bytes`, logical type `decimal`, precision 38, scale 12 |
-//! | VARCHAR | `string` |
+//! | VARCHAR, UUID | `string` |
 //! | VARBINARY | `bytes` |
 //! | TIMESTAMP | `long`, logical type `timestamp-micros` or `timestamp-millis` |
 //!
@@ -106,6 +107,7 @@ impl Serialize for Datum<'_> {
                 serializer.serialize_i32(number as i32)
             }
             (Cell::Integer(number) | Cell::Timestamp(number), _) => serializer.serialize_i64(number),
+            (Cell::Boolean(truth), _) => serializer.serialize_bool(truth),
             (Cell::Float(number), _) => serializer.serialize_f64(number),
             (Cell::Decimal(number), _) => {
                 // Omit the leading bytes that only repeat the sign bit.
@@ -136,7 +138,8 @@ fn type_of(column_type: Type, timestamp: AvroTimestamp) -> &'static str {
         (Type::BigInt, _) => "\"long\"",
         (Type::Float, _) => "\"double\"",
         (Type::Decimal, _) => r#"{"type":"bytes","logicalType":"decimal","precision":38,"scale":12}"#,
-        (Type::Varchar { .. }, _) => "\"string\"",
+        (Type::Boolean, _) => "\"boolean\"",
+        (Type::Varchar { .. } | Type::Uuid, _) => "\"string\"",
         (Type::Varbinary { .. }, _) => "\"bytes\"",
         (Type::Timestamp, AvroTimestamp::Microseconds) => {
             r#"{"type":"long","logicalType":"timestamp-micros"}"#

@@ -58,7 +58,8 @@ impl From<Type> for FieldType {
             Type::Float => FieldType::Float,
             Type::Decimal => FieldType::Decimal,
             Type::Timestamp => FieldType::Timestamp,
-            Type::Varchar { .. } => FieldType::Text,
+            Type::Boolean => FieldType::Boolean,
+            Type::Varchar { .. } | Type::Uuid => FieldType::Text,
             Type::Varbinary { .. } => FieldType::Binary,
         }
     }
@@ -117,13 +118,15 @@ impl ColumnBuilder {
         }
     }
 
-    /// Appends a value. Booleans are passed as 0 or 1, and dates as days since 1970. Returns `None` if the
+    /// Appends a value. Booleans may be passed as 0 or 1, and dates as days since 1970. Returns `None` if the
     /// column cannot represent the value.
+    #[inline(always)]
     pub(super) fn push(&mut self, cell: Cell<'_>) -> Option<()> {
         // Arrow's offsets have 32 bits, and its builders panic if they overflow.
         let fits = |buffered: &[u8], bytes: &[u8]| i32::try_from(buffered.len() + bytes.len()).is_ok();
         match (self, cell) {
             (column, Cell::Null) => with_builder!(column, values => values.append_null()),
+            (Self::Boolean(values), Cell::Boolean(truth)) => values.append_value(truth),
             (Self::Boolean(values), Cell::Integer(number)) => values.append_value(number != 0),
             (Self::TinyInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),
             (Self::SmallInt(values), Cell::Integer(number)) => values.append_value(number.try_into().ok()?),

@@ -4,6 +4,7 @@
 //! columns are written as nullable, so that files remain compatible across schema changes.
 
 mod batch;
+mod dataset;
 mod parquet_guard;
 mod parquet_read;
 mod result_set;
@@ -12,6 +13,7 @@ mod tests;
 mod writer;
 
 pub use batch::{Field, FieldType};
+pub use dataset::{DatasetWriter, RowGroup};
 pub use parquet_read::ParquetReader;
 pub use result_set::write_result_set;
 pub use writer::{ColumnarFormat, ColumnarWriter, StoredColumns};

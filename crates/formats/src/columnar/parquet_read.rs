@@ -1,5 +1,4 @@
-//! Reads rows from Parquet files. Booleans become TINYINT, dates become TIMESTAMP, and UUIDs become strings.
-//! Nested columns are rejected.
+//! Reads rows from Parquet files. Dates become TIMESTAMP. Nested columns are rejected.
 //!
 //! This is for CLI commands only. `parquet_guard` validates the metadata, but the `parquet` crate also
 //! allocates from counts inside delta-encoded pages, so the server must not use it on untrusted files.
@@ -16,7 +15,7 @@ use parquet::{
         ArrowReaderMetadata, ArrowReaderOptions, ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder,
     },
     basic::{ConvertedType, LogicalType, Type as Physical},
-    file::reader::ChunkReader,
+    file::{metadata::KeyValue, reader::ChunkReader},
     schema::types::BasicTypeInfo,
 };
 use std::sync::Arc;
@@ -45,6 +44,7 @@ pub struct ParquetReader {
     index: usize,
     rows_read: u64,
     row_count: u64,
+    key_values: Vec<KeyValue>,
     has_failed: bool,
 }
 
@@ -77,6 +77,7 @@ impl ParquetReader {
             require(row_bytes > 0, "the file has no columns")?;
             require(row_bytes <= BATCH_BYTES, "a row is larger than 32 MiB")?;
             let row_count = check_pages(&source, metadata.metadata())?;
+            let key_values = metadata.metadata().file_metadata().key_value_metadata().cloned();
             let batches = ParquetRecordBatchReaderBuilder::new_with_metadata(source, metadata)
                 .with_batch_size(BATCH_ROWS.min(BATCH_BYTES / row_bytes))
                 .build()?;
@@ -89,6 +90,7 @@ impl ParquetReader {
                 index: 0,
                 rows_read: 0,
                 row_count,
+                key_values: key_values.unwrap_or_default(),
                 has_failed: false,
             })
         })
@@ -102,6 +104,11 @@ impl ParquetReader {
     /// Returns the row count from the file's metadata.
     pub fn row_count(&self) -> u64 {
         self.row_count
+    }
+
+    /// Returns an entry of the file's key-value metadata.
+    pub fn metadata(&self, key: &str) -> Option<&str> {
+        self.key_values.iter().find(|entry| entry.key == key)?.value.as_deref()
     }
 
     fn next_row(&mut self) -> Result<Option<Vec<Value>>, ColumnarError> {
@@ -180,7 +187,7 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
     const BINARY: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
     Ok(match data_type {
         DataType::Null => (TEXT, |_, _| Ok(Value::Null)),
-        DataType::Boolean => (Type::TinyInt, |array, at| Ok(array.as_boolean().value(at).into())),
+        DataType::Boolean => (Type::Boolean, |array, at| Ok(array.as_boolean().value(at).into())),
         DataType::Int8 => (Type::BigInt, integer::<Int8Type>),
         DataType::Int16 => (Type::BigInt, integer::<Int16Type>),
         DataType::Int32 => (Type::BigInt, integer::<Int32Type>),
@@ -217,7 +224,9 @@ fn converter(data_type: &DataType, stored: &BasicTypeInfo) -> Result<(Type, Conv
             (TEXT, |array, at| text(array.as_binary_view().value(at)))
         }
         DataType::BinaryView => (BINARY, |array, at| Ok(array.as_binary_view().value(at).into())),
-        DataType::FixedSizeBinary(_) if stored.logical_type_ref() == Some(&LogicalType::Uuid) => (TEXT, uuid),
+        DataType::FixedSizeBinary(_) if stored.logical_type_ref() == Some(&LogicalType::Uuid) => {
+            (Type::Uuid, uuid)
+        }
         DataType::FixedSizeBinary(_) => {
             (BINARY, |array, at| Ok(array.as_fixed_size_binary().value(at).into()))
         }

@@ -9,7 +9,6 @@ use tollgate_sql::{Datum, ResultSet, SqlType};
 impl From<SqlType> for FieldType {
     fn from(sql_type: SqlType) -> FieldType {
         match sql_type {
-            SqlType::Boolean => FieldType::Boolean,
             SqlType::Date => FieldType::Date,
             other => other.column_type().into(),
         }

@@ -158,7 +158,7 @@ impl<W: Write + Send> ColumnarWriter<W> {
 }
 
 /// Returns the schema of a file. Columns have no field IDs, so that Iceberg maps them by name.
-fn schema_of(fields: &[Field]) -> SchemaRef {
+pub(super) fn schema_of(fields: &[Field]) -> SchemaRef {
     let nullable = |field: &Field| {
         let empty = ColumnBuilder::new(field.field_type).finish();
         arrow_schema::Field::new(&field.name, empty.data_type().clone(), true)
@@ -167,7 +167,7 @@ fn schema_of(fields: &[Field]) -> SchemaRef {
 }
 
 #[cold]
-fn mismatch(Field { name, field_type }: &Field, cell: Cell<'_>) -> ColumnarError {
+pub(super) fn mismatch(Field { name, field_type }: &Field, cell: Cell<'_>) -> ColumnarError {
     let reason = match cell {
         Cell::Integer(number) => format!("{number} is out of range for {field_type:?}"),
         _ => format!("value does not match the column type {field_type:?}"),
@@ -175,7 +175,8 @@ fn mismatch(Field { name, field_type }: &Field, cell: Cell<'_>) -> ColumnarError
     ColumnarError::Column { name: name.clone(), reason }
 }
 
-fn cell_of(value: &Value) -> Cell<'_> {
+#[inline]
+pub(super) fn cell_of(value: &Value) -> Cell<'_> {
     match value {
         Value::Null => Cell::Null,
         Value::TinyInt(number) => Cell::Integer((*number).into()),

@@ -129,6 +129,7 @@ impl CsvWriter {
 pub(crate) fn put_bare(cell: Cell<'_>, out: &mut Vec<u8>) {
     match cell {
         Cell::Null => {}
+        Cell::Boolean(truth) => out.extend_from_slice(if truth { b"true" } else { b"false" }),
         Cell::Integer(number) => text::put_integer(number, out),
         Cell::Float(number) => text::put_float(number, out),
         Cell::Decimal(number) => text::put_decimal(number, out),

@@ -191,7 +191,7 @@ fn put(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Resu
     match raw.as_bytes().first() {
         Some(b'"') => put_text(raw, target, writer),
         Some(b'n') => target.null(writer),
-        Some(b't' | b'f') if target.parameter_type.is_integer() => {
+        Some(b't' | b'f') if target.parameter_type.physical().is_integer() => {
             target.integer(i64::from(raw == "true"), writer)
         }
         Some(b't' | b'f') => Err(format!("cannot convert {raw} to {}", target.parameter_type)),

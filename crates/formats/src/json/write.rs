@@ -39,6 +39,7 @@ impl JsonWriter {
 fn put_cell(cell: Cell<'_>, out: &mut Vec<u8>) {
     match cell {
         Cell::Null => out.extend_from_slice(b"null"),
+        Cell::Boolean(_) => crate::csv::put_bare(cell, out),
         Cell::Integer(number) => text::put_integer(number, out),
         Cell::Decimal(number) => text::put_decimal(number, out),
         Cell::Float(number) if number.is_finite() => text::put_float(number, out),

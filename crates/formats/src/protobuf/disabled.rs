@@ -3,7 +3,7 @@
 use crate::{
     item::Item,
     schema::SchemaSource,
-    selection::{Selected, Selection},
+    selection::{DeclaredFields, Selected, Selection},
 };
 use std::{convert::Infallible, sync::Arc};
 
@@ -35,6 +35,14 @@ pub(crate) struct Reader(Infallible);
 impl Reader {
     pub(crate) fn new(schema: Schema, _: Arc<Selection>) -> Reader {
         Reader(schema.0)
+    }
+
+    pub(crate) fn skip_indexes<'d>(&self, _: &'d [u8]) -> &'d [u8] {
+        match self.0 {}
+    }
+
+    pub(crate) fn declared_fields(&self, _: &[u8]) -> Vec<DeclaredFields> {
+        match self.0 {}
     }
 
     pub(crate) fn read(&self, _: &[u8]) -> Result<Selected<Item>, String> {

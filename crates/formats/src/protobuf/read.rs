@@ -7,7 +7,7 @@ use super::Schema;
 use crate::{
     framed::field_error,
     item::Item,
-    selection::{Position, Selected, Selection},
+    selection::{DeclaredFields, Position, Selected, Selection},
 };
 use prost_reflect::{
     DynamicMessage, FieldDescriptor, Kind, MessageDescriptor, Value,
@@ -67,6 +67,24 @@ impl Reader {
             Ok(()) => Ok(selected),
             Err(failure) => Err(field_error(&failure.names, &failure.reason)),
         }
+    }
+
+    /// Returns the data that follows the message indexes.
+    pub(crate) fn skip_indexes<'d>(&self, mut data: &'d [u8]) -> &'d [u8] {
+        self.message_type(&mut data);
+        data
+    }
+
+    /// Lists the fields of the message type that `indexes` identifies.
+    pub(crate) fn declared_fields(&self, mut indexes: &[u8]) -> Vec<DeclaredFields> {
+        self.selection.declared_fields(Vec::from_iter(self.message_type(&mut indexes)), |message, _| {
+            Vec::from_iter(message.fields().map(|field| {
+                // The keys of maps and of `google.protobuf.Struct` are data.
+                let has_fields = |it: &MessageDescriptor| !field.is_map() && !is_wrapper(it);
+                let nested = field.kind().as_message().cloned().filter(has_fields);
+                (field.name().to_owned(), Vec::from_iter(nested))
+            }))
+        })
     }
 
     /// Reads Confluent's message indexes: a count and a path through the file's nested messages, all as

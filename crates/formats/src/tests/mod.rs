@@ -112,6 +112,8 @@ pub(crate) fn any_value(random: &mut SmallRng, column_type: Type) -> Value {
     let shifted = random.random::<i64>() >> random.random_range(0..64);
     match column_type {
         Type::TinyInt if extreme => Value::TinyInt(sign as i8 * i8::MAX),
+        Type::Boolean => random.random::<bool>().into(),
+        Type::Uuid => apache_avro::Uuid::from_u128(random.random()).to_string().into(),
         Type::TinyInt => Value::TinyInt((shifted as i8).max(-127)),
         Type::SmallInt if extreme => Value::SmallInt(sign as i16 * i16::MAX),
         Type::SmallInt => Value::SmallInt((shifted as i16).max(-32_767)),

@@ -101,6 +101,10 @@ impl Load {
                     i128::from_le_bytes(*row.fixed[offset as usize..].first_chunk().expect("16 bytes"));
                 if number == NULL_DECIMAL { Datum::Null } else { Datum::Decimal(Decimal(number)) }
             }
+            (row::Slot::Fixed { offset }, Type::Boolean) => match row.fixed[offset as usize] as i8 {
+                i8::MIN => Datum::Null,
+                number => Datum::Boolean(number != 0),
+            },
             _ => Datum::Null,
         }
     }
@@ -142,7 +146,8 @@ fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
         (Datum::Integer(number), _) if column_type.is_integer() && column_type.can_hold(*number) => {
             key::push_integer(*number, column_type, key);
         }
-        (Datum::Text(text), Type::Varchar { .. }) => key::push_text(Some(text.as_bytes()), key),
+        (Datum::Boolean(truth), Type::Boolean) => key::push_integer((*truth).into(), column_type, key),
+        (Datum::Text(text), Type::Varchar { .. } | Type::Uuid) => key::push_text(Some(text.as_bytes()), key),
         (Datum::Binary(bytes), Type::Varbinary { .. }) => key::push_text(Some(bytes), key),
         _ => return false,
     }
@@ -260,7 +265,8 @@ impl Scan {
     fn apply_mask(&self, mask: &Mask, loads: &[Load], context: &mut Context<'_>) {
         for load in loads.iter().filter(|load| mask.hides(load.slot - self.first)) {
             let datum = &mut context.slots[load.slot];
-            *datum = Datum::from(&mask.value(load.slot - self.first, datum.to_value()));
+            let masked = mask.value(load.slot - self.first, datum.to_value());
+            *datum = Datum::from_column(&masked, load.column_type);
         }
     }
 

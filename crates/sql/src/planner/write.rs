@@ -248,7 +248,7 @@ impl<'a> Planner<'a> {
                 self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
                 let value = convert(&datum.to_value(), column.column_type)
                     .map_err(|error| in_column(error.into()))?;
-                Ok(Expr::Literal(Datum::from(&value)))
+                Ok(Expr::Literal(Datum::from_column(&value, column.column_type)))
             }
             expr => Ok(expr),
         }
@@ -344,7 +344,11 @@ fn check_count(table: &TableDef, targets: &[usize], found: usize) -> Result<()> 
 }
 
 fn default_of(column: &ColumnDef) -> Expr {
-    if column.default_now { Expr::Now } else { Expr::Literal(Datum::from(&column.default)) }
+    if column.default_now {
+        Expr::Now
+    } else {
+        Expr::Literal(Datum::from_column(&column.default, column.column_type))
+    }
 }
 
 fn not_null(table: &TableDef, column: &ColumnDef) -> SqlError {

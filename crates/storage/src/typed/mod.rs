@@ -125,6 +125,16 @@ pub fn check_text(
     if fits { Ok(()) } else { Err(WriteError::TooLong { table, column }) }
 }
 
+/// Checks the value of a UUID column.
+///
+/// # Errors
+///
+/// Returns [`WriteError::NotAUuid`] unless it is in canonical form.
+pub fn check_uuid(text: &str, table: TableId, column: u16) -> Result<(), WriteError> {
+    let is_canonical = tollgate_schema::value::parse_uuid(text).is_some_and(|canonical| canonical == text);
+    if is_canonical { Ok(()) } else { Err(WriteError::NotAUuid { table, column }) }
+}
+
 /// Checks a binary value against its column's length limit.
 ///
 /// # Errors

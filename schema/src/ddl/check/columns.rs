@@ -8,18 +8,15 @@ use super::super::{
 };
 use crate::{
     catalog::{ColumnDef, KeyDef, TableDef},
-    types::{Type, VALUE_BYTES_MAX},
+    types::Type,
     value::{Decimal, Value, convert},
 };
 
 /// The maximum number of columns in a table or view, as in VoltDB.
 pub(super) const COLUMNS_MAX: usize = 1024;
-/// The maximum row size. VoltDB clients rely on this limit.
-const ROW_BYTES_MAX: u64 = 2 << 20;
 
 pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<ColumnDef>, DdlError> {
     let mut checked: Vec<ColumnDef> = Vec::with_capacity(columns.len());
-    let mut row_bytes = 0;
     if columns.is_empty() {
         return Err(DdlError::at(
             table_name.at,
@@ -33,12 +30,6 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
         }
         if checked.len() == COLUMNS_MAX {
             return error(format!("too many columns: more than {COLUMNS_MAX}"));
-        }
-        row_bytes += bytes_max(column.column_type);
-        if row_bytes > ROW_BYTES_MAX {
-            return error(format!(
-                "this column raises the maximum row size to {row_bytes} bytes; the limit is {ROW_BYTES_MAX}"
-            ));
         }
         match (column.hidden, checked.last().is_some_and(|before| before.hidden)) {
             (false, true) => {
@@ -60,15 +51,7 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
     Ok(checked)
 }
 
-fn bytes_max(column_type: Type) -> u64 {
-    match column_type {
-        Type::Varchar { max, in_bytes: false } => u64::from(max.saturating_mul(4).min(VALUE_BYTES_MAX)),
-        Type::Varchar { max, .. } | Type::Varbinary { max } => u64::from(max),
-        fixed => fixed.fixed_width().unwrap_or_default() as u64,
-    }
-}
-
-fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
+pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
     let (default, default_now) = match &column.default {
         None => (Value::Null, false),
         Some(Default::Now(at)) if column.column_type != Type::Timestamp => {
@@ -80,6 +63,11 @@ fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
         }
         Some(Default::Now(_)) => (Value::Null, true),
         Some(Default::Literal(literal)) => {
+            let is_flag = column.column_type.physical().is_integer();
+            if matches!(literal.kind, LiteralKind::Boolean(_)) && !is_flag {
+                let message = format!("cannot convert BOOLEAN to {}", column.column_type);
+                return Err(DdlError::at(literal.at, message));
+            }
             let value = typed_literal(literal, column.column_type)?;
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
@@ -112,6 +100,7 @@ pub(super) fn literal_value(literal: &Literal) -> Result<Value, DdlError> {
     let malformed = || DdlError::at(literal.at, "expected a number with at most 26 integer digits");
     Ok(match &literal.kind {
         LiteralKind::Null => Value::Null,
+        LiteralKind::Boolean(truth) => Value::from(*truth),
         LiteralKind::Text(text) => Value::Varchar(text.clone()),
         LiteralKind::Binary(bytes) => Value::Varbinary(bytes.clone()),
         LiteralKind::Number(digits) if digits.contains(['e', 'E']) => {

@@ -8,7 +8,7 @@ use super::{
     columns, find_column,
 };
 use crate::{
-    catalog::TableDef,
+    catalog::{CompareOp, TableDef},
     expression::{Condition, DatePart, Expression, Function},
     types::{Type, VALUE_BYTES_MAX},
     value::{Value, convert},
@@ -52,7 +52,13 @@ impl Source<'_> {
             |expression, value_type, nullable| Ok(Typed { expression, value_type, nullable, at: expr.at });
         match &expr.kind {
             ExprKind::Column(reference) => {
-                let column = self.column(reference)?;
+                // TRUE and FALSE are not reserved words, so a column of that name takes precedence.
+                let column = match (self.column(reference), &reference.table, &*reference.column.text) {
+                    (Err(_), None, word @ ("TRUE" | "FALSE")) => {
+                        return typed(literal(word == "TRUE"), Some(Type::Boolean), false);
+                    }
+                    (column, ..) => column?,
+                };
                 let definition = &self.table.columns[column];
                 typed(Expression::Column(column), Some(definition.column_type), definition.nullable)
             }
@@ -79,7 +85,13 @@ impl Source<'_> {
             ExprKind::Call { function, arguments } => self.call(*function, arguments, expr.at),
             ExprKind::Case { branches, otherwise } => self.case(branches, otherwise.as_deref(), expr.at),
             ExprKind::Cast { of, to } => {
-                let of = self.value(of)?;
+                let mut of = self.value(of)?;
+                if let (Some(Type::Boolean), Type::Varchar { .. }) = (of.value_type, to) {
+                    let arguments =
+                        vec![of.expression, literal(true), literal("true"), literal(false), literal("false")];
+                    of.expression = Expression::Call { function: Function::Decode, arguments };
+                    of.nullable = true;
+                }
                 typed(Expression::Cast { of: Box::new(of.expression), to: *to }, Some(*to), of.nullable)
             }
             ExprKind::Aggregate { .. } => Err(DdlError::at(
@@ -107,7 +119,12 @@ impl Source<'_> {
             ExprKind::Not(of) => Condition::Not(Box::new(self.condition(of)?)),
             ExprKind::And(list) => Condition::And(all(list)?),
             ExprKind::Or(list) => Condition::Or(all(list)?),
-            _ => return Err(DdlError::at(expr.at, "expected a condition, found a value")),
+            _ => match self.value(expr)? {
+                Typed { expression: left, value_type: Some(Type::Boolean), .. } => {
+                    Condition::Compare { op: CompareOp::Equal, left, right: literal(true) }
+                }
+                _ => return Err(DdlError::at(expr.at, "expected a condition, found a value")),
+            },
         })
     }
 
@@ -225,6 +242,10 @@ impl Source<'_> {
     }
 }
 
+fn literal(value: impl Into<Value>) -> Expression {
+    Expression::Literal(value.into())
+}
+
 fn is_number(found: Type) -> bool {
     found.is_integer() || matches!(found, Type::Float | Type::Decimal)
 }
@@ -275,16 +296,18 @@ fn computed_type(operands: &[Option<Type>]) -> Option<Type> {
     })
 }
 
-/// Converts string literals to timestamps if any of the values is a TIMESTAMP.
-fn coerce_timestamp_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
-    if !values.iter().any(|value| value.value_type == Some(Type::Timestamp)) {
+/// Converts string literals to TIMESTAMP, BOOLEAN or UUID if any of the values has that type.
+fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
+    let mut types = values.iter().filter_map(|value| value.value_type);
+    let Some(wanted) = types.find(|found| matches!(found, Type::Timestamp | Type::Boolean | Type::Uuid))
+    else {
         return Ok(());
-    }
+    };
     for value in values {
         if let Expression::Literal(literal @ Value::Varchar(_)) = &value.expression {
-            let time = convert(literal, Type::Timestamp);
-            let time = time.map_err(|error| DdlError::at(value.at, error.to_string()))?;
-            (value.expression, value.value_type) = (Expression::Literal(time), Some(Type::Timestamp));
+            let parsed = convert(literal, wanted);
+            let parsed = parsed.map_err(|error| DdlError::at(value.at, error.to_string()))?;
+            (value.expression, value.value_type) = (Expression::Literal(parsed), Some(wanted));
         }
     }
     Ok(())
@@ -292,7 +315,7 @@ fn coerce_timestamp_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> 
 
 fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
     let [left, right] = sides;
-    coerce_timestamp_literals(&mut [&mut *left, &mut *right])?;
+    coerce_string_literals(&mut [&mut *left, &mut *right])?;
     let (Some(left_type), Some(right_type)) = (left.value_type, right.value_type) else { return Ok(()) };
     let is_comparable = is_number(left_type) && is_number(right_type)
         || TypeName(left_type).to_string() == TypeName(right_type).to_string();
@@ -307,7 +330,7 @@ fn check_comparable(sides: &mut [Typed; 2]) -> Result<(), DdlError> {
 
 /// Returns the common type of alternative results, such as CASE branches, and inserts casts where needed.
 fn unify_types(values: &mut [&mut Typed]) -> Result<Option<Type>, DdlError> {
-    coerce_timestamp_literals(values)?;
+    coerce_string_literals(values)?;
     let types: Vec<Type> = values.iter().filter_map(|value| value.value_type).collect();
     let Some(first) = types.first().copied() else { return Ok(None) };
     if types.iter().all(|other| *other == first) {

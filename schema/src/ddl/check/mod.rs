@@ -14,6 +14,7 @@ mod task;
 mod topic;
 mod view;
 
+pub(super) use columns::checked_column;
 pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
 

@@ -125,10 +125,10 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
         let message = format!("the partitioning column {} must be NOT NULL", column.name);
         return Err(DdlError::at(name.at, message));
     }
-    let is_text = matches!(column.column_type, Type::Varchar { .. } | Type::Varbinary { .. });
+    let is_text = matches!(column.column_type, Type::Varchar { .. } | Type::Varbinary { .. } | Type::Uuid);
     if !is_text && !column.column_type.is_integer() {
         let message = format!(
-            "the partitioning column {} is {}; expected an integer type, VARCHAR or VARBINARY",
+            "the partitioning column {} is {}; expected an integer type, UUID, VARCHAR or VARBINARY",
             column.name, column.column_type
         );
         return Err(DdlError::at(name.at, message));

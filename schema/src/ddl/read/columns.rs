@@ -8,7 +8,7 @@ use super::super::{
     tokens::Tokens,
 };
 use crate::{
-    types::{Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
+    types::{TEXT, Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
     value::decode_hex,
 };
 
@@ -97,8 +97,8 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlEr
 }
 
 pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
-    const TYPES: &str =
-        "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, VARBINARY or TIMESTAMP)";
+    const TYPES: &str = "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, \
+         VARBINARY, TIMESTAMP, BOOLEAN or UUID)";
     if tokens.peek_word("GEOGRAPHY") || tokens.peek_word("GEOGRAPHY_POINT") {
         return geography(tokens);
     }
@@ -110,20 +110,32 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     };
     let plain = match word.value.to_ascii_uppercase().as_str() {
         "TINYINT" => Type::TinyInt,
-        "SMALLINT" => Type::SmallInt,
-        "INTEGER" | "INT" => Type::Integer,
-        "BIGINT" => Type::BigInt,
-        "FLOAT" | "DOUBLE" | "REAL" => Type::Float,
+        "SMALLINT" | "INT2" => Type::SmallInt,
+        "INTEGER" | "INT" | "INT4" => Type::Integer,
+        "BIGINT" | "INT8" => Type::BigInt,
+        "FLOAT" | "DOUBLE" | "REAL" | "FLOAT4" | "FLOAT8" => Type::Float,
         "DECIMAL" | "NUMERIC" => Type::Decimal,
-        "TIMESTAMP" => Type::Timestamp,
-        "VARCHAR" | "STRING" | "CHARACTER" | "CHAR" => VARCHAR_DEFAULT,
-        "TEXT" => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
+        "TIMESTAMP" | "TIMESTAMPTZ" => Type::Timestamp,
+        "BOOLEAN" | "BOOL" => Type::Boolean,
+        "UUID" => Type::Uuid,
+        "VARCHAR" | "STRING" | "CHARACTER" | "CHAR" | "BPCHAR" => VARCHAR_DEFAULT,
+        "TEXT" => TEXT,
+        "BYTEA" => Type::Varbinary { max: VALUE_BYTES_MAX },
         "VARBINARY" => Type::Varbinary { max: 2048 },
+        "JSON" | "JSONB" | "INET" | "CIDR" | "CITEXT" => return Err(unsupported_type(tokens, "TEXT")),
+        "SERIAL" | "BIGSERIAL" => return Err(unsupported_type(tokens, "BIGINT and supply the values")),
+        "MONEY" => return Err(unsupported_type(tokens, "DECIMAL")),
         _ => return Err(tokens.expected(TYPES)),
     };
     tokens.skip();
-    if plain == Type::Timestamp && tokens.peek_words("WITHOUT", "TIME") {
-        ["WITHOUT", "TIME", "ZONE"].iter().try_for_each(|word| tokens.expect_word(word))?;
+    if plain == Type::Timestamp {
+        skip_precision(tokens)?;
+        if tokens.accept_word("WITH") || tokens.accept_word("WITHOUT") {
+            ["TIME", "ZONE"].iter().try_for_each(|word| tokens.expect_word(word))?;
+        }
+    } else if plain == Type::Float {
+        tokens.accept_word("PRECISION");
+        skip_precision(tokens)?;
     } else if plain == VARCHAR_DEFAULT {
         tokens.accept_word("VARYING");
     }
@@ -141,6 +153,19 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         Type::Decimal => decimal_precision(tokens),
         _ => Err(tokens.expected("NOT NULL, DEFAULT, PRIMARY KEY, UNIQUE, ASSUMEUNIQUE, `,` or `)`")),
     }
+}
+
+fn unsupported_type(tokens: &Tokens<'_>, alternative: &str) -> DdlError {
+    DdlError::at(tokens.at(), format!("the type {} is not supported; use {alternative}", tokens.found()))
+}
+
+/// Skips the optional precision of a FLOAT or TIMESTAMP. Values always have the maximum precision.
+fn skip_precision(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
+    if tokens.accept(&Token::LParen) {
+        tokens.number("a precision")?;
+        tokens.expect(&Token::RParen)?;
+    }
+    Ok(())
 }
 
 fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
@@ -194,7 +219,16 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
         }
         return Ok(Default::Now(at));
     }
-    literal(tokens).map(Default::Literal)
+    let truth = tokens.accept_word("TRUE");
+    if truth || tokens.accept_word("FALSE") {
+        return Ok(Default::Literal(Literal { kind: LiteralKind::Boolean(truth), at }));
+    }
+    let value = literal(tokens)?;
+    // pg_dump casts string defaults to the column's type.
+    if matches!(value.kind, LiteralKind::Text(_) | LiteralKind::Null) && tokens.accept(&Token::DoubleColon) {
+        column_type(tokens)?;
+    }
+    Ok(Default::Literal(value))
 }
 
 /// Parses a signed number, a string, NULL or `x'…'`.

@@ -8,6 +8,7 @@ mod index;
 mod names;
 mod pack;
 mod procedure;
+pub(super) mod recovery;
 mod stream;
 mod table;
 mod task;
@@ -55,17 +56,26 @@ fn read(
         if tokens.at_end() {
             return Ok(statements);
         }
-        if let Some(unsupported_objects) = &mut unsupported_objects {
-            if !unsupported_objects.skip_statement(tokens)? {
-                statements.extend(unsupported_objects.filter(statement(tokens)?));
-            }
-        } else {
-            statements.push(statement(tokens)?);
-        }
-        if !tokens.at_end() && !tokens.accept(&Token::SemiColon) {
-            return Err(tokens.expected("`;`"));
-        }
+        statements.extend(next_statement(tokens, unsupported_objects.as_deref_mut())?);
     }
+}
+
+/// Parses a statement and its semicolon. Returns `None` if the statement is skipped.
+fn next_statement(
+    tokens: &mut Tokens<'_>,
+    unsupported_objects: Option<&mut UnsupportedObjects>,
+) -> Result<Option<Statement>, DdlError> {
+    let statement = match unsupported_objects {
+        Some(unsupported) => match unsupported.skip_statement(tokens)? {
+            true => None,
+            false => unsupported.filter(statement(tokens)?),
+        },
+        None => Some(statement(tokens)?),
+    };
+    if !tokens.at_end() && !tokens.accept(&Token::SemiColon) {
+        return Err(tokens.expected("`;`"));
+    }
+    Ok(statement)
 }
 
 fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {

@@ -57,15 +57,22 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
 /// Parses a parenthesized list of columns and constraints.
 pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Vec<Key>), DdlError> {
     let (mut columns, mut keys) = (Vec::new(), Vec::new());
-    tokens.parenthesized_list(|tokens| {
-        if begins_constraint(tokens) {
-            keys.extend(constraint(tokens)?);
-        } else {
-            columns.push(columns::column(tokens, &mut keys)?);
-        }
-        Ok(())
-    })?;
+    tokens.parenthesized_list(|tokens| list_item(tokens, &mut columns, &mut keys))?;
     Ok((columns, keys))
+}
+
+/// Parses one column or constraint.
+pub(super) fn list_item(
+    tokens: &mut Tokens<'_>,
+    columns: &mut Vec<Column>,
+    keys: &mut Vec<Key>,
+) -> Result<(), DdlError> {
+    if begins_constraint(tokens) {
+        keys.extend(constraint(tokens)?);
+    } else {
+        columns.push(columns::column(tokens, keys)?);
+    }
+    Ok(())
 }
 
 pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {

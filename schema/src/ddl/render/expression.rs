@@ -2,16 +2,19 @@
 
 use std::fmt::{self, Write};
 
-use super::{separator, write_literal};
+use super::{separator, write_literal, write_typed_literal};
 use crate::{
     catalog::{CompareOp, TableDef, TimeUnit},
     expression::{Condition, DatePart, Expression, Function},
-    value::ArithmeticOp,
+    types::Type,
+    value::{ArithmeticOp, Value},
 };
 
 pub(super) fn write_expression(out: &mut String, expression: &Expression, source: &TableDef) -> fmt::Result {
     match expression {
         Expression::Column(column) => out.write_str(&source.columns[*column].name),
+        // Integer literals are BIGINT, so a TINYINT is a boolean.
+        Expression::Literal(value @ Value::TinyInt(_)) => write_typed_literal(out, value, Type::Boolean),
         Expression::Literal(value) => write_literal(out, value),
         Expression::Negate(of) => {
             // Without the space, a negative operand would produce `--` and start a comment.

@@ -3,6 +3,7 @@
 use expect_test::{Expect, expect};
 
 use super::check_error;
+use crate::{catalog::Catalog, ddl::parse};
 
 #[test]
 fn syntax_errors() {
@@ -24,7 +25,7 @@ fn syntax_errors() {
         "CREATE TABLE t (a NUMBER)",
         expect![
             "line 1, column 19: expected a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, \
-             VARCHAR, VARBINARY or TIMESTAMP), found `NUMBER`"
+             VARCHAR, TEXT, VARBINARY, TIMESTAMP, BOOLEAN or UUID), found `NUMBER`"
         ],
     );
     check_error(
@@ -90,8 +91,8 @@ fn table_errors() {
     check(
         "PARTITION TABLE t ON COLUMN c",
         expect![
-            "line 1, column 112: the partitioning column C is FLOAT; expected an integer type, VARCHAR or \
-             VARBINARY"
+            "line 1, column 112: the partitioning column C is FLOAT; expected an integer type, UUID, \
+             VARCHAR or VARBINARY"
         ],
     );
     check("PARTITION TABLE v ON COLUMN b", expect!["line 1, column 100: table V does not exist"]);
@@ -122,13 +123,6 @@ fn table_errors() {
     check(
         "CREATE TABLE u (a BIGINT) USING TTL 9223372036854775807 DAYS ON COLUMN a",
         expect!["line 1, column 120: TTL must be between 1 second and 292,000 years"],
-    );
-    check(
-        "CREATE TABLE u (a VARBINARY(1048576), b VARBINARY(1048576), c TINYINT)",
-        expect![
-            "line 1, column 144: this column raises the maximum row size to 2097153 bytes; the limit is \
-             2097152"
-        ],
     );
 }
 
@@ -311,4 +305,20 @@ fn rejects_excessively_expensive_ddl() {
         .map(|n| format!("CREATE VIRTUAL VIEW v{n} AS SELECT * FROM v{};", (n + 1) % 1_000))
         .collect();
     assert_eq!(error(&chain), "view V999 would depend on itself");
+}
+
+#[test]
+fn independent_errors_are_all_reported() {
+    let text = "CREATE TABLE a (x JSONB, y DECIMAL(9, 2), z MONEY, PRIMARY KEY (x, y));
+CREATE INDEX follows_from_a ON a (x);
+CREATE TABLE b (x BOOL DEFAULT 2, y TEXT DEFAULT TRUE);
+CREATE TABLE c (x INT);
+CREATE PROCEDURE 1 AS BEGIN SELECT 1; SELECT 2; END;
+PARTITION TABLE c ON COLUMN x;
+CREATE INDEX i ON c (y)";
+    let errors = crate::ddl::errors(&Catalog::default(), text);
+    assert_eq!(errors[0], parse(text).unwrap_err());
+    let positions = Vec::from_iter(errors.iter().map(|error| (error.line, error.column)));
+    assert_eq!(positions, [(1, 19), (1, 45), (3, 32), (3, 50), (5, 18), (6, 29), (7, 22)], "{errors:#?}");
+    assert_eq!(crate::ddl::errors(&Catalog::default(), &"CREATE TABLE;".repeat(99)).len(), 50);
 }

@@ -416,3 +416,30 @@ fn rejects_tokens_that_merge_when_normalized() {
     assert!(error.message.starts_with("unexpected `.` next to a number"), "{error}");
     assert!(index("1.5e3 + abs (t . a) + .5").is_ok());
 }
+
+#[test]
+fn postgresql_type_names_are_aliases() {
+    let table = |column| parse(&format!("CREATE TABLE t (a {column}, b {column}, c {column})")).unwrap();
+    for (alias, canonical) in [
+        ("bool DEFAULT 't'", "BOOLEAN DEFAULT TRUE"),
+        ("timestamptz(3)", "TIMESTAMP"),
+        ("timestamp(6) with time zone", "TIMESTAMP"),
+        ("double precision", "FLOAT"),
+        ("int8", "BIGINT"),
+        ("bytea", "VARBINARY(1048576)"),
+        ("text DEFAULT 'a'::text", "VARCHAR(1048576 BYTES) DEFAULT 'a'"),
+    ] {
+        assert_eq!(table(alias), table(canonical), "{alias}");
+    }
+}
+
+#[test]
+fn views_over_booleans_and_uuids_round_trip() {
+    let text = "CREATE TABLE t (id UUID, flag BOOLEAN DEFAULT FALSE);
+        CREATE VIEW v AS SELECT CAST(flag AS TEXT), COUNT(*), SUM(CASE WHEN NOT flag THEN 1 END) FROM t
+        WHERE flag = 't' AND (flag <> FALSE OR id = 'A0EEBC999C0B4EF8BB6D6BB9BD380A11')
+        GROUP BY CAST(flag AS TEXT)";
+    let catalog = parse(text).unwrap();
+    assert!(catalog.tables[1].is_view() && render(&catalog).contains("'a0eebc99-9c0b-"));
+    assert_eq!(parse(&render(&catalog)).unwrap(), catalog);
+}

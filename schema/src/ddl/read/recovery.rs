@@ -1,0 +1,83 @@
+//! Parses a script past its syntax errors, so that all of them can be reported at once.
+
+use super::{
+    super::{DdlError, statement::Statement, tokens::Tokens},
+    UnsupportedObjects, next_statement, table,
+};
+use sqlparser::tokenizer::Token;
+
+/// The result of parsing one statement.
+pub(in super::super) struct Attempt {
+    /// The statement's keywords and names, in upper case.
+    pub(in super::super) words: Vec<String>,
+    pub(in super::super) result: Result<Statement, Vec<DdlError>>,
+}
+
+/// Parses each statement of a script. Fails only if the script cannot be tokenized.
+pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<Attempt>, DdlError> {
+    let mut unsupported = UnsupportedObjects::default();
+    let text = unsupported.skipped.extract_ddl(text, true);
+    let tokens = &mut Tokens::new(&text)?;
+    let (mut attempts, mut failures) = (Vec::new(), 0);
+    loop {
+        while tokens.accept(&Token::SemiColon) {}
+        if tokens.at_end() || failures == errors_max {
+            return Ok(attempts);
+        }
+        let words = tokens.statement().filter_map(|token| match token {
+            Token::Word(word) => Some(word.value.to_ascii_uppercase()),
+            _ => None,
+        });
+        let (words, start) = (Vec::from_iter(words), tokens.mark());
+        let result = next_statement(tokens, Some(&mut unsupported)).map_err(|first| {
+            tokens.rewind(start);
+            failures += 1;
+            let mut errors = vec![first];
+            if tokens.peek_words("CREATE", "TABLE") || tokens.peek_words("CREATE", "STREAM") {
+                column_errors(tokens, &mut errors, errors_max);
+            }
+            skip_to_next_statement(tokens);
+            errors
+        });
+        attempts.extend(result.transpose().map(|result| Attempt { words, result }));
+    }
+}
+
+/// Appends the errors in the column list that follow the statement's first error.
+fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max: usize) {
+    let (first, mut depth, mut is_column_list) = ((errors[0].line, errors[0].column), 0, true);
+    while tokens.statement().next().is_some() && errors.len() < errors_max {
+        let (token, at) = (tokens.peek().clone(), tokens.at());
+        let is_past_first = (at.line, at.column) >= first;
+        is_column_list &= depth > 0 || !tokens.peek_word("KEY") && !tokens.peek_word("VALUE");
+        tokens.skip();
+        match token {
+            Token::LParen => depth += 1,
+            Token::RParen => (depth, is_column_list) = (depth - 1, true),
+            Token::Comma
+                if depth == 1 && is_past_first && is_column_list && *tokens.peek() != Token::RParen =>
+            {
+                let start = tokens.mark();
+                errors.extend(table::list_item(tokens, &mut Vec::new(), &mut Vec::new()).err());
+                tokens.rewind(start);
+            }
+            _ => {}
+        }
+        if depth == 0 && is_past_first {
+            return;
+        }
+    }
+}
+
+/// Skips to the next DDL statement. A semicolon is not enough, because procedure bodies contain them.
+fn skip_to_next_statement(tokens: &mut Tokens<'_>) {
+    loop {
+        tokens.skip_statement();
+        tokens.skip();
+        if tokens.at_end()
+            || ["CREATE", "PARTITION", "ALTER", "DROP"].iter().any(|word| tokens.peek_word(word))
+        {
+            return;
+        }
+    }
+}
