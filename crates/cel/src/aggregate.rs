@@ -4,6 +4,7 @@ use crate::{
     budget,
     code::{Aggregate, Reducer, Resource, Step, Window},
     evaluate::{NoValue, Outcome, Scope},
+    sample::Sample,
     scalar::{Kind, Scalar},
 };
 use std::{cmp::Ordering, collections::BTreeSet};
@@ -39,7 +40,7 @@ impl Range {
                     };
                     start_us.saturating_sub(1)
                 }
-                Window::Past | Window::Within(_) | Window::Around(_) => continue,
+                Window::Past | Window::Within(_) | Window::OlderThan(_) | Window::Around(_) => continue,
             };
             range = range.intersect(Range { after_us, until_us: at_us });
         }
@@ -55,11 +56,12 @@ impl Range {
 
     /// Returns the intersection of the fixed-offset windows, relative to the event time. An empty list
     /// selects everything up to the event.
-    fn fixed_offsets(windows: &[Window]) -> Range {
+    pub(crate) fn fixed_offsets(windows: &[Window]) -> Range {
         let until_us = if windows.is_empty() { 0 } else { i64::MAX };
         windows.iter().fold(Range { after_us: i64::MIN, until_us }, |range, window| match window {
             Window::Past => range.intersect(Range { after_us: i64::MIN, until_us: 0 }),
             Window::Within(width_us) => range.intersect(Range { after_us: -width_us, until_us: 0 }),
+            Window::OlderThan(age_us) => range.intersect(Range { after_us: i64::MIN, until_us: -age_us }),
             Window::Around(width_us) => {
                 range.intersect(Range { after_us: -width_us, until_us: width_us - 1 })
             }
@@ -99,6 +101,7 @@ pub(crate) struct AggregateState<'a> {
     row_cost: u64,
     count: i64,
     sum: Sum,
+    sample: Sample,
     result: Option<Scalar<'a>>,
     /// Set if a condition or element needs a value that the event lacks, or if a number overflows.
     failure: Option<NoValue>,
@@ -110,20 +113,22 @@ impl<'a> AggregateState<'a> {
         if !scope.source.is_known(usize::from(aggregate.entity)) {
             return Err(NoValue::Event);
         }
+        // Treat an overflow as a missing value, for consistency with `HistoryScan`.
+        let range = Range::of(&aggregate.windows, scope).map_err(|no_value| no_value.min(NoValue::Event))?;
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),
-            Step::Filter(_) | Step::Session(_) => scope.at_us,
+            Step::Filter(_) | Step::Session(_) => scope.at_us.min(range.until_us),
         });
         Ok(AggregateState {
             aggregate,
             scope: scope.inner(),
-            // Treat an overflow as a missing value, for consistency with `HistoryScan`.
-            range: Range::of(&aggregate.windows, scope).map_err(|no_value| no_value.min(NoValue::Event))?,
+            range,
             steps: steps.collect(),
             seen: BTreeSet::new(),
             row_cost: READ_STEPS + scope.code.row_weight(aggregate),
             count: 0,
             sum: Sum::default(),
+            sample: Sample::default(),
             result: None,
             failure: None,
         })
@@ -236,6 +241,10 @@ impl<'a> AggregateState<'a> {
             Reducer::Sum | Reducer::Average => {
                 element.is_none_or(|element| self.sum.add(&element) || self.record_failure(NoValue::Overflow))
             }
+            Reducer::Deviation | Reducer::Percentile(_) => {
+                element.iter().for_each(|element| self.sample.add(element));
+                true
+            }
             Reducer::Least => self.update_extreme(element, Ordering::Less),
             Reducer::Greatest => self.update_extreme(element, Ordering::Greater),
         }
@@ -260,6 +269,8 @@ impl<'a> AggregateState<'a> {
             (end @ (Reducer::Sum | Reducer::Average), _) => {
                 self.sum.result(kind, end == Reducer::Average, self.count)
             }
+            (Reducer::Deviation, _) => self.sample.deviation(kind),
+            (Reducer::Percentile(rank), _) => self.sample.percentile(kind, rank),
             _ => self.result.ok_or(NoValue::Row),
         }
     }

@@ -109,6 +109,17 @@ impl MeteredRegex {
         charge((text.len().saturating_mul(self.positions) / BYTES_PER_STEP) as u64);
         self.regex.is_match(text)
     }
+
+    /// Returns the capture group of the first match, or the whole match if the pattern has no group.
+    pub(crate) fn extract<'t>(&self, text: &'t str) -> Option<&'t str> {
+        // Tracking a group requires a slower engine than `is_match` does.
+        charge((text.len() + 1).saturating_mul(self.positions) as u64);
+        Some(self.regex.captures(text)?.get(self.groups())?.as_str())
+    }
+
+    pub(crate) fn groups(&self) -> usize {
+        self.regex.captures_len() - 1
+    }
 }
 
 /// Returns the pattern's length with repetitions expanded, which bounds the NFA states active at one byte.

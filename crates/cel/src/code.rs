@@ -2,7 +2,6 @@
 
 use crate::{
     calendar::{Unit, Zone},
-    models::Model,
     network::Network,
     scalar::{Kind, Scalar},
     signatures::Function,
@@ -10,6 +9,7 @@ use crate::{
 };
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::sync::Arc;
+use tollgate_models::Scorer;
 use tollgate_schema::{row::Slot, types::Type, value::Decimal};
 
 /// The index of a node in [`Code`].
@@ -27,7 +27,7 @@ pub struct Subexpression {
 #[derive(Clone, Debug)]
 pub struct ModelCall {
     pub name: String,
-    pub model: Arc<Model>,
+    pub scorer: Arc<Scorer>,
     pub inputs: Vec<Subexpression>,
 }
 
@@ -130,6 +130,7 @@ pub(crate) enum Resource {
     Network(Network),
     Zone(Zone),
     Timetable(Box<crate::timetable::Timetable>),
+    Lookup(Box<crate::lookup::LookupTable>),
 }
 
 /// The static properties of an expression node.
@@ -175,6 +176,8 @@ pub(crate) enum Window {
     Past,
     /// `(t - n, t]`
     Within(i64),
+    /// `(-∞, t - n]`
+    OlderThan(i64),
     /// `(t - n, t + n)`
     Around(i64),
     /// `(start, t]`
@@ -203,6 +206,10 @@ pub(crate) enum Reducer {
     Least,
     Greatest,
     Average,
+    /// The sample standard deviation.
+    Deviation,
+    /// The value at this rank, from 0 to [`crate::sample::RANK_MAX`].
+    Percentile(u32),
     /// The newest element. `Oldest` is its counterpart.
     Newest,
     Oldest,

@@ -4,7 +4,6 @@ use crate::{
     check::Checker,
     code::{ModelCall, NodeId, Origin, Subexpression},
     error::ExpressionError,
-    models::Model,
     names::Names,
     parser::{self, Piece},
     program::{ConditionPart, Expression, Program, Template},
@@ -13,6 +12,7 @@ use crate::{
     syntax::{Syntax, SyntaxKind},
 };
 use std::sync::Arc;
+use tollgate_models::{InputKind, Scorer};
 
 /// The ID of an expression in a [`Program`]. IDs are assigned in compilation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -49,22 +49,22 @@ impl Compiler<'_> {
         defined.inspect_err(|_| self.checker.failed_names.push(name.to_owned()))
     }
 
-    /// Compiles a numeric or boolean input for [`Compiler::define_model`].
-    pub fn model_input(&mut self, text: &str) -> Result<ModelInput, ExpressionError> {
+    /// Compiles an input of the `expected` type for [`Compiler::define_model`].
+    pub fn model_input(&mut self, text: &str, expected: InputKind) -> Result<ModelInput, ExpressionError> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
-        self.checker.model_input(&syntax)
+        self.checker.model_input(&syntax, expected)
     }
 
     /// Makes a model's score available to later expressions as `name`.
     pub fn define_model(
         &mut self,
         name: &str,
-        model: Arc<Model>,
+        scorer: Arc<Scorer>,
         inputs: &[ModelInput],
     ) -> Result<(), ExpressionError> {
         let inputs = inputs.iter().map(|input| input.0).collect();
-        self.checker.define_model(ModelCall { name: name.to_owned(), model, inputs })
+        self.checker.define_model(ModelCall { name: name.to_owned(), scorer, inputs })
     }
 
     /// Returns whether the event has a string field called `name`.
@@ -83,10 +83,44 @@ impl Compiler<'_> {
 
     /// Compiles a scalar expression of any type.
     pub fn value(&mut self, text: &str) -> Result<ExpressionId, ExpressionError> {
+        self.typed_value(text).map(|(id, _)| id)
+    }
+
+    /// Works like [`Compiler::value`], and also returns the expression's type.
+    pub fn typed_value(&mut self, text: &str) -> Result<(ExpressionId, Kind), ExpressionError> {
         let syntax = parser::parse(text)?;
         self.checker.begin(text);
         let node = self.checker.scalar(&syntax)?;
-        Ok(self.add(Expression::Value(node)))
+        Ok((self.add(Expression::Value(node)), self.checker.builder.code.kind(node)))
+    }
+
+    /// Compiles a scalar expression and names it for later expressions. If `text` is the name itself, it
+    /// refers to an event field or an earlier definition.
+    pub fn feature(&mut self, name: &str, text: &str) -> Result<(ExpressionId, Kind), ExpressionError> {
+        let value = self.typed_value(text).inspect_err(|_| self.mark_invalid(name))?;
+        if text.trim() != name {
+            self.define(name, text)?;
+        }
+        Ok(value)
+    }
+
+    /// Compiles a numeric expression with an integer `parameter`, and returns whether it uses the parameter.
+    /// If so, append the parameter's value to the event to evaluate it.
+    pub fn formula(&mut self, text: &str, parameter: &str) -> Result<(ExpressionId, bool), ExpressionError> {
+        let syntax = parser::parse(text)?;
+        self.checker.begin(text);
+        let (node, is_used) = self.checker.formula(&syntax, parameter)?;
+        Ok((self.add(Expression::Value(node)), is_used))
+    }
+
+    /// Records that `name` is undefined, if at all, only because of another error.
+    pub fn mark_invalid(&mut self, name: &str) {
+        self.checker.failed_names.push(name.to_owned());
+    }
+
+    /// Parses an expression without resolving its names.
+    pub fn check_syntax(text: &str) -> Result<(), ExpressionError> {
+        parser::parse(text).map(drop)
     }
 
     /// Compiles a string with expressions in braces, such as `risk level {account.risk_level}`. Use `{{` and

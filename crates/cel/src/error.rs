@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// The end of the message for a name whose own definition was rejected.
+pub const INVALID_DEFINITION: &str = "` has an error";
+
 /// A syntax, name or type error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpressionError {

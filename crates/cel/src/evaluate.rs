@@ -8,6 +8,7 @@ use crate::{
     inputs::Source,
     observed::{Observed, decimal_from_halves},
     scalar::{Kind, Scalar},
+    signatures::Function,
     syntax::Operator,
 };
 use std::borrow::Cow;
@@ -298,8 +299,11 @@ impl<'a> Scope<'a> {
     pub(crate) fn float(&self, id: NodeId) -> Outcome<f64> {
         let result = match self.code.node(id) {
             Node::Float(bits) => f64::from_bits(*bits),
+            Node::Converted(operand) if self.code.kind(*operand) == Kind::Integer => {
+                self.integer(*operand)? as f64
+            }
+            Node::Call(Function::FloatOfNumber, arguments) => return self.float(arguments[0]),
             Node::Converted(operand) => match self.scalar(*operand)? {
-                Scalar::Integer(number) => number as f64,
                 Scalar::Decimal(number) => number.to_f64(),
                 Scalar::Float(number) => number,
                 _ => return Err(self.no_value(id)),
@@ -510,6 +514,9 @@ pub(crate) fn column(row: RowRef<'_>, location: ColumnLocation, kind: Kind) -> O
             let (low, high) = (row.integer(offset as usize, 8), row.integer(offset as usize + 8, 8));
             let unscaled = i128::from(high) << 64 | i128::from(low as u64);
             (unscaled != NULL_DECIMAL).then_some(Scalar::Decimal(Decimal(unscaled)))
+        }
+        (ColumnLocation::Fixed { offset, width }, Kind::Bool) => {
+            Some(Scalar::Bool(fixed_integer(row, offset, width)? != 0))
         }
         (ColumnLocation::Fixed { offset, width }, _) => {
             let number = fixed_integer(row, offset, width)?;

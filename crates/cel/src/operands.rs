@@ -8,7 +8,7 @@ use crate::{
     inputs::NoInputs,
     program::Program,
     scalar::Scalar,
-    signatures::{Function, SIGNATURES},
+    signatures::{Family, Function, SIGNATURES},
     syntax::Operator,
 };
 use rustc_hash::FxHashSet;
@@ -68,7 +68,9 @@ impl Program {
         let mut pending = Vec::new();
         for (aggregate, parts) in parts_by_aggregate(code) {
             let summand = aggregate
-                .filter(|aggregate| matches!(aggregate.reducer, Reducer::Sum | Reducer::Average))
+                .filter(|aggregate| {
+                    matches!(aggregate.reducer, Reducer::Sum | Reducer::Average | Reducer::Deviation)
+                })
                 .and_then(|aggregate| aggregate.element);
             pending.push((aggregate, Vec::from_iter(parts.into_iter().filter(is_product).chain(summand))));
         }
@@ -172,12 +174,15 @@ impl Program {
         found
     }
 
-    /// Returns each operand that is passed directly to a function, with the source text of the call.
+    /// Returns each operand whose contents a function interprets, with the source text of the call.
     pub fn arguments(&self) -> Vec<(Operand, String)> {
         let (code, mut found) = (self.code(), Vec::new());
         for (aggregate, parts) in parts_by_aggregate(code) {
             for id in parts {
-                let Node::Call(_, arguments) = code.node(id) else { continue };
+                let Node::Call(function, arguments) = code.node(id) else { continue };
+                if matches!(function, Function::Hash | Function::Bucket | Function::JoinKey) {
+                    continue;
+                }
                 let operands = arguments.iter().filter_map(|it| Operand::of(code.node(*it), aggregate));
                 found.extend(operands.map(|operand| (operand, self.source_text(code.info(id).origin))));
             }
@@ -245,10 +250,10 @@ fn impossible_result_reason(function: Function, result: &Node) -> Option<&'stati
             ((0..7).contains(day), "days of the week range from 0 (Sunday) to 6 (Saturday)")
         }
         (F::Hours | F::HoursIn, Node::Integer(hour)) => ((0..24).contains(hour), "hours range from 0 to 23"),
-        (F::LowerAscii, Node::Text(text)) => {
+        (F::LowerAscii | F::Lower | F::TextNormal | F::IpNormal, Node::Text(text)) => {
             (**text == text.to_ascii_lowercase(), "the string contains an uppercase letter")
         }
-        (F::UpperAscii, Node::Text(text)) => {
+        (F::UpperAscii | F::Upper | F::IbanNormal, Node::Text(text)) => {
             (**text == text.to_ascii_uppercase(), "the string contains a lowercase letter")
         }
         _ => return None,
@@ -285,6 +290,7 @@ fn push_magnitudes(code: &Code, id: NodeId, pending: &mut Vec<NodeId>) {
         // Do not follow these operands. The result can be small even if they are large, as when subtracting
         // two Unix timestamps.
         Node::Arithmetic(Operator::Remainder | Operator::Subtract, ..) => {}
+        Node::Call(function, _) if matches!(function.family(), Family::Keys) => {}
         Node::Arithmetic(Operator::Divide, dividend, _) => pending.push(*dividend),
         Node::Arithmetic(..)
         | Node::Negative(_)

@@ -162,8 +162,13 @@ impl Program {
 
     /// Returns the source text of a value expression, or of the first equivalent expression.
     pub fn value_source(&self, id: ExpressionId) -> String {
+        self.source_text(self.code.info(self.value_node(id)).origin)
+    }
+
+    #[inline]
+    pub(crate) fn value_node(&self, id: ExpressionId) -> NodeId {
         let Expression::Value(node) = self.expression(id) else { panic!("{id:?} is not a value expression") };
-        self.source_text(self.code.info(*node).origin)
+        *node
     }
 
     /// Returns false if no condition can be true for an event at `at_us`. This is much cheaper than full

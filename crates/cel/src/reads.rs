@@ -6,6 +6,7 @@ use crate::{
     code::{Aggregate, ColumnLocation, Node, NodeId, Reducer, Step, Window, reachable},
     compiler::ExpressionId,
     program::Program,
+    scalar::Kind,
     scan::computation,
     totals::Signatures,
 };
@@ -20,6 +21,15 @@ pub struct HistoryWindow {
     pub reach_us: i64,
     /// The source text of the aggregate that uses the window.
     pub text: String,
+}
+
+/// The requirements of all aggregates over one history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryUse {
+    /// The maximum lookback in microseconds, or `None` if there is no fixed limit.
+    pub reach_us: Option<i64>,
+    /// Whether a result can depend on the order of rows with equal timestamps.
+    pub depends_on_order: bool,
 }
 
 /// A store access or model call. These dominate the cost of a condition.
@@ -119,6 +129,43 @@ impl Program {
         self.reads().any(|read| read == (entity, Some(history)))
     }
 
+    /// Returns whether any expression may read a column of a history. `source` holds the indexes of the
+    /// entity and its history, whose table is `table`.
+    pub fn reads_column(&self, source: (usize, usize), table: &TableDef, column: usize) -> bool {
+        let (code, mut roots) = (self.code(), Vec::new());
+        let wanted = ColumnLocation::new(table.layout.slots[column], table.columns[column].column_type);
+        for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
+            aggregate.visit_row_parts(|part| roots.push(part));
+        }
+        // Include nested scans, which can refer to the enclosing row.
+        let parts = reachable(roots, |id, pending| code.visit_parts(id, |part| pending.push(part)));
+        parts
+            .into_iter()
+            .any(|id| matches!(code.node(id), Node::Column { location, .. } if *location == wanted))
+    }
+
+    /// Returns how expressions read a history. `source` holds the indexes of the entity and its history.
+    pub fn history_use(&self, source: (usize, usize)) -> HistoryUse {
+        use Reducer::{Average, Deviation, Exists, Greatest, Least, Percentile, Size, Sum};
+        let (code, mut all) = (self.code(), HistoryUse { reach_us: Some(0), depends_on_order: false });
+        for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
+            all.reach_us = all.reach_us.zip(reach_us(aggregate)).map(|(one, other)| one.max(other));
+            all.depends_on_order |= aggregate.steps.iter().any(|step| matches!(step, Step::Recent(_)));
+            all.depends_on_order |= match aggregate.reducer {
+                Size | Exists | Least | Greatest | Deviation | Percentile(_) => false,
+                Sum | Average => aggregate.element.is_some_and(|it| code.kind(it) == Kind::Float),
+                _ => true,
+            };
+        }
+        all
+    }
+
+    /// Returns whether any expression reads a list, a ledger or an entity's row.
+    pub fn reads_state(&self) -> bool {
+        let mut nodes = self.code().ids().map(|id| self.code().node(id));
+        nodes.any(|it| matches!(it, Node::Listed { .. } | Node::Balance { .. } | Node::EntityColumn { .. }))
+    }
+
     /// Returns the query windows that have a bounded lookback.
     pub fn windows(&self) -> impl Iterator<Item = HistoryWindow> {
         let code = self.code();
@@ -157,7 +204,7 @@ fn reach_us(aggregate: &Aggregate) -> Option<i64> {
     let reaches = aggregate.windows.iter().filter_map(|window| match window {
         Window::Within(reach_us) | Window::Around(reach_us) => Some(*reach_us),
         Window::This(unit, _) => Some(longest_us(*unit)),
-        Window::Past | Window::Since(_) => None,
+        Window::Past | Window::OlderThan(_) | Window::Since(_) => None,
     });
     reaches.min()
 }

@@ -34,7 +34,8 @@ impl Kind {
             Type::TinyInt | Type::SmallInt | Type::Integer | Type::BigInt => Kind::Integer,
             Type::Float => Kind::Float,
             Type::Decimal => Kind::Decimal,
-            Type::Varchar { .. } => Kind::Text,
+            Type::Boolean => Kind::Bool,
+            Type::Varchar { .. } | Type::Uuid => Kind::Text,
             Type::Varbinary { .. } => Kind::Binary,
             Type::Timestamp => Kind::Time,
         }

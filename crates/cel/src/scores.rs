@@ -1,5 +1,5 @@
 //! Model scores in a program. A score is an observation: it is computed once per event and stored with the
-//! decision, so explanations never rerun the model.
+//! decision, so explanations show the original score.
 
 use crate::{
     code::{ModelCall, NodeId, Subexpression},
@@ -8,9 +8,10 @@ use crate::{
     program::{Program, display_value},
     scalar::Scalar,
 };
-use tollgate_schema::value::Value;
+use tollgate_models::{Contributions, Input};
+use tollgate_schema::value::{Decimal, Value};
 
-/// A compiled model input, which is a numeric or boolean expression.
+/// A compiled model input, which is a numeric, boolean or string expression.
 #[derive(Clone, Copy, Debug)]
 pub struct ModelInput(pub(crate) Subexpression);
 
@@ -18,17 +19,28 @@ impl ModelCall {
     // Inlining would add the model's buffers to every stack frame of the recursive evaluator.
     #[inline(never)]
     pub fn score(&self, scope: &Scope<'_>) -> Option<Scalar<'static>> {
-        self.model.score(self.inputs.iter().map(|input| float(scope, input.node))).map(Scalar::Decimal)
+        self.scorer.score(self.encode(scope)).map(|millionths| Scalar::Decimal(Decimal::new(millionths, 6)))
     }
-}
 
-fn float(scope: &Scope<'_>, node: NodeId) -> Option<f32> {
-    match scope.scalar(node).ok()? {
-        Scalar::Bool(boolean) => Some(f32::from(boolean)),
-        Scalar::Integer(number) => Some(number as f32),
-        Scalar::Decimal(number) => Some(number.to_f64() as f32),
-        Scalar::Float(number) => Some(number as f32),
-        _ => None,
+    fn encode(&self, scope: &Scope<'_>) -> impl Iterator<Item = f64> {
+        self.inputs.iter().enumerate().map(move |(position, input)| {
+            let scalar = scope.scalar(input.node);
+            let input = match &scalar {
+                Ok(Scalar::Bool(boolean)) => Input::Integer((*boolean).into()),
+                Ok(Scalar::Integer(number)) => Input::Integer(*number),
+                Ok(Scalar::Decimal(number)) => Input::Number(number.to_f64()),
+                Ok(Scalar::Float(number)) => Input::Number(*number),
+                Ok(Scalar::Text(text)) => Input::Text(text),
+                _ => Input::Missing,
+            };
+            self.scorer.encode(position, input)
+        })
+    }
+
+    /// Returns the contributions of the inputs, provided that they reproduce the stored score.
+    fn contributions(&self, scope: &Scope<'_>, stored: NodeId) -> Option<Contributions> {
+        let is_reproduced = self.score(scope)? == scope.scalar(stored).ok()?;
+        is_reproduced.then(|| self.scorer.contributions(&Vec::from_iter(self.encode(scope))))?
     }
 }
 
@@ -39,6 +51,7 @@ pub struct ModelScore<'a> {
     pub score: String,
     /// The source text and value of each input.
     pub inputs: Vec<(String, String)>,
+    pub contributions: Option<Contributions>,
 }
 
 impl Program {
@@ -51,6 +64,7 @@ impl Program {
             name: &call.name,
             score: display_value(&scope, *score),
             inputs: call.inputs.iter().map(input).collect(),
+            contributions: call.contributions(&scope, *score),
         });
         scores.collect()
     }
@@ -58,6 +72,6 @@ impl Program {
     /// Returns the name of the model at `position` and its maximum number of operations per score.
     pub fn model_cost(&self, position: usize) -> (&str, usize) {
         let call = &self.code().models[position];
-        (&call.name, call.model.operations)
+        (&call.name, call.scorer.model().operations)
     }
 }

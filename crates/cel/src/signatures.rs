@@ -8,6 +8,9 @@ pub(crate) enum Family {
     Numbers,
     Times,
     Identifiers,
+    NormalForms,
+    Keys,
+    Powers,
     Geo,
 }
 
@@ -17,6 +20,8 @@ pub(crate) enum Parameter {
     Value(Kind),
     /// A number of any type, converted to FLOAT.
     Number,
+    /// A value of any type.
+    Any,
     /// A regular expression, known at compile time.
     Pattern,
     /// An address or a network, known at compile time.
@@ -52,10 +57,12 @@ macro_rules! functions {
             Ceiling,
             Round,
             Truncate,
+            JoinKey,
+            Lookup,
             $($($function,)*)*
         }
 
-        /// All overloads, except those of the `math` functions.
+        /// All overloads, except those that the checker handles individually.
         pub(crate) const SIGNATURES: &[Signature] = &[$($(Signature {
             name: $name,
             parameters: &[$($parameter),*],
@@ -69,6 +76,7 @@ macro_rules! functions {
             pub(crate) fn family(self) -> Family {
                 match self {
                     $($(Function::$function)|* => Family::$family,)*
+                    Function::JoinKey | Function::Lookup => Family::Keys,
                     _ => Family::Numbers,
                 }
             }
@@ -77,7 +85,8 @@ macro_rules! functions {
 }
 
 use Parameter::{
-    Network as NETWORK, Number as NUMBER, Pattern as PATTERN, Timetable as TIMETABLE, Zone as ZONE,
+    Any as ANY, Network as NETWORK, Number as NUMBER, Pattern as PATTERN, Timetable as TIMETABLE,
+    Zone as ZONE,
 };
 
 const BOOL: Parameter = Parameter::Value(Kind::Bool);
@@ -97,6 +106,7 @@ functions! {
         StartsWith "startsWith" (TEXT, TEXT) -> Bool, "merchant_id.startsWith(\"m-\")";
         EndsWith "endsWith" (TEXT, TEXT) -> Bool, "email.endsWith(\".example\")";
         Matches "matches" (TEXT, PATTERN) -> Bool, "name.matches(\"^[A-Z]+$\")";
+        Extract "extract" (TEXT, PATTERN) -> Text, "reference.extract(\"INV-([0-9]+)\")";
         LowerAscii "lowerAscii" (TEXT) -> Text, "country.lowerAscii()";
         UpperAscii "upperAscii" (TEXT) -> Text, "country.upperAscii()";
         Trim "trim" (TEXT) -> Text, "name.trim()";
@@ -172,6 +182,27 @@ functions! {
         BinOfNumber "bin" (INTEGER) -> Text, "bin(card_number)";
         BinOfLength "bin" (TEXT, INTEGER) -> Text, "bin(card_number, 8)";
         InNetwork "in_network" (TEXT, NETWORK) -> Bool, "in_network(ip, \"10.0.0.0/8\")";
+    }
+    NormalForms {
+        Lower "lower" (TEXT) -> Text, "name.lower()";
+        Upper "upper" (TEXT) -> Text, "name.upper()";
+        TextNormal "text_normal" (TEXT) -> Text, "text_normal(name)";
+        IbanNormal "iban_normal" (TEXT) -> Text, "iban_normal(iban)";
+        IpNormal "ip_normal" (TEXT) -> Text, "ip_normal(ip)";
+        IpPrefix "ip_prefix" (TEXT, INTEGER, INTEGER) -> Text, "ip_prefix(ip, 24, 64)";
+    }
+    Keys {
+        Hash "hash" (ANY) -> Integer, "hash(account_id)";
+        Bucket "bucket" (ANY, TEXT) -> Integer, "bucket(account_id, \"new_limit\")";
+    }
+    Powers {
+        SquareRoot "math.sqrt" (NUMBER) -> Float, "math.sqrt(amount)";
+        Power "math.pow" (NUMBER, NUMBER) -> Float, "math.pow(amount, 2)";
+        Exp "math.exp" (NUMBER) -> Float, "math.exp(rate)";
+        Log "math.log" (NUMBER) -> Float, "math.log(amount)";
+        Log1p "math.log1p" (NUMBER) -> Float, "math.log1p(amount)";
+        Log2 "math.log2" (NUMBER) -> Float, "math.log2(amount)";
+        Log10 "math.log10" (NUMBER) -> Float, "math.log10(amount)";
     }
     Geo {
         Distance "distance_km" (NUMBER, NUMBER, NUMBER, NUMBER) -> Float, "distance_km(lat, lon, p.lat, p.lon)";

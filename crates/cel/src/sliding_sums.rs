@@ -1,7 +1,8 @@
 //! The fast path for the most common history queries: row counts and sums of one column over sliding windows.
 //!
 //! All windows end at the event time, so they are nested. One scan maintains a running count and sum and
-//! records them at each window boundary, without buffering rows.
+//! records them at each window boundary, without buffering rows. A range that ends earlier is the difference
+//! between two such windows.
 
 use crate::{
     aggregate::Range,
@@ -34,6 +35,8 @@ pub(crate) struct SlidingSums {
 struct Output {
     query: usize,
     window: usize,
+    /// The window of the rows that are too recent, if the range ends before the event time.
+    excluded: Option<usize>,
     computation: Computation,
 }
 
@@ -81,15 +84,25 @@ impl SlidingSums {
             Computation::DecimalSum { offset, .. } => Some((offset, DECIMAL_WIDTH)),
             _ => return None,
         };
-        let window = self.starts_us.partition_point(|other| *other > span.after_us);
-        if self.starts_us.get(window) != Some(&span.after_us) {
-            self.starts_us.insert(window, span.after_us);
-            self.outputs.iter_mut().for_each(|other| other.window += usize::from(other.window >= window));
-        }
-        self.outputs.push(Output { query, window, computation });
+        // The shorter window is added first, so that adding the other does not change its index.
+        let excluded = (span.until_us < 0).then(|| self.add_window(span.until_us));
+        let window = self.add_window(span.after_us);
+        self.outputs.push(Output { query, window, excluded, computation });
         let has_one_summand =
             std::mem::replace(&mut self.summand, summand).is_none_or(|it| Some(it) == summand);
-        (span.until_us == 0 && has_one_summand && self.starts_us.len() <= WINDOWS_MAX).then_some(self)
+        (span.until_us <= 0 && has_one_summand && self.starts_us.len() <= WINDOWS_MAX).then_some(self)
+    }
+
+    /// Returns the index of the window that starts at `start_us`, adding it if necessary.
+    fn add_window(&mut self, start_us: i64) -> usize {
+        let index = self.starts_us.partition_point(|other| *other > start_us);
+        if self.starts_us.get(index) != Some(&start_us) {
+            self.starts_us.insert(index, start_us);
+            for Output { window, excluded, .. } in &mut self.outputs {
+                excluded.iter_mut().chain([window]).for_each(|other| *other += usize::from(*other >= index));
+            }
+        }
+        index
     }
 
     /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
@@ -108,6 +121,7 @@ impl SlidingSums {
         let all = match self.summand {
             None => past.scan(|_| 0, &mut closed),
             Some((offset, 8)) => past.scan(move |row| row.integer(offset, 8).into(), &mut closed),
+            Some((offset, 4)) => past.scan(move |row| row.integer(offset, 4).into(), &mut closed),
             Some((offset, DECIMAL_WIDTH)) => {
                 let summand = |row: RowRef<'_>| {
                     let number = decimal_at(&row, offset);
@@ -121,8 +135,12 @@ impl SlidingSums {
         if !is_regular.get() {
             return None;
         }
-        for Output { query, window, computation } in &self.outputs {
-            let (count, sum) = *closed.totals.get(*window).unwrap_or(&all);
+        for Output { query, window, excluded, computation } in &self.outputs {
+            let (mut count, mut sum) = *closed.totals.get(*window).unwrap_or(&all);
+            if let Some(excluded) = excluded {
+                let recent = closed.totals.get(*excluded).unwrap_or(&all);
+                (count, sum) = (count - recent.0, sum - recent.1);
+            }
             let output = &mut results[query - first];
             match *computation {
                 Computation::Size => *output = Observed::Integer(count),
@@ -156,7 +174,13 @@ impl<'a, F: RuleInputs> PastRows<'a, F> {
             return cursor.totals;
         }
         let mut cursor = start;
-        inputs.visit_history(entity, history, at_us, |row| cursor.take(row, &summand, closed));
+        inputs.visit_history(
+            entity,
+            history,
+            at_us,
+            #[inline(always)]
+            |row| cursor.take(row, &summand, closed),
+        );
         cursor.totals
     }
 }
@@ -272,13 +296,14 @@ mod tests {
         #[test]
         fn results_match_naive_sums(
             mut rows in prop::collection::vec((0..30_i64, number()), 0..90),
-            queries in prop::collection::vec((1..=WINDOWS_MAX as i64, 0..3_usize), 1..20),
+            queries in prop::collection::vec((1..=WINDOWS_MAX as i64, 0..12_i64, 0..3_usize), 1..20),
             at_us in 0..35_i64,
         ) {
             rows.sort_by_key(|(time, _)| *time);
             let rows = Vec::from_iter(rows.iter().map(|(time, number)| (*time, i128::from(*number))));
-            let expected = queries.iter().map(|(width_us, kind)| {
-                let inside = || rows.iter().filter(|(time, _)| at_us - width_us < *time && *time <= at_us);
+            let expected = queries.iter().map(|(width_us, age_us, kind)| {
+                let ages_us = age_us % width_us..*width_us;
+                let inside = || rows.iter().filter(|(time, _)| ages_us.contains(&(at_us - time)));
                 let sum = i64::try_from(inside().map(|(_, number)| number).sum::<i128>());
                 match kind {
                     0 => Observed::Integer(inside().count() as i64),
@@ -287,8 +312,11 @@ mod tests {
                 }
             });
             let kinds = [Computation::Size, Computation::Exists, sum_of(8, 8)];
-            let computations = Vec::from_iter(queries.iter().map(|(width_us, kind)| (*width_us, kinds[*kind])));
-            let sums = build(&computations).unwrap();
+            let mut sums = SlidingSums::default();
+            for (query, (width_us, age_us, kind)) in queries.iter().enumerate() {
+                let span = Range { after_us: -width_us, until_us: -(age_us % width_us) };
+                sums = sums.with_query(query, span, kinds[*kind]).unwrap();
+            }
             prop_assert_eq!(observe(&sums, &rows, at_us), Some(expected.collect()));
         }
     }

@@ -16,7 +16,11 @@ use crate::{
 use ring::digest::{self, SHA256};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
-use std::{collections::BTreeMap, fmt::Debug, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    sync::Arc,
+};
 use tollgate_schema::row::RowRef;
 use tollgate_storage::{Measure, Summands, Timeline};
 
@@ -35,11 +39,15 @@ pub(crate) struct WindowTotals {
     history: usize,
     time_offset: usize,
     /// The definition of the totals. Its *edges* are the timestamps at which totals are read: the start of
-    /// each window, followed by the event time.
+    /// each window, followed by `ends_us`.
     measure: Measure,
     windows: Vec<Vec<Window>>,
     /// The range of each window relative to the event time, if constant.
     spans: Vec<Option<Range>>,
+    /// The distinct ends of the windows relative to the event time, in ascending order. The last is 0.
+    ends_us: Vec<i64>,
+    /// The index of each window's end in `ends_us`.
+    ends: Vec<usize>,
     outputs: Vec<Output>,
     /// The scan for queries that totals cannot compute.
     rest: Option<HistoryScan>,
@@ -86,6 +94,9 @@ impl WindowTotals {
             let kind = aggregate.element.map_or(Kind::Integer, |element| code.kind(element));
             Output { query, reducer: aggregate.reducer, kind, window, sum, count }
         });
+        let offsets_us = windows.iter().map(|windows| Range::fixed_offsets(windows).until_us.min(0));
+        let ends_us = Vec::from_iter(BTreeSet::from_iter(offsets_us.clone().chain([0])));
+        let ends = offsets_us.map(|end_us| ends_us.partition_point(|other| *other < end_us)).collect();
         Some(WindowTotals {
             entity: usize::from(first.entity),
             history: usize::from(first.history),
@@ -93,12 +104,14 @@ impl WindowTotals {
             measure: Measure {
                 signature: signature((&term_keys, &window_keys)),
                 width: terms.len() + 1,
-                edges: windows.len() + 1,
+                edges: windows.len() + ends_us.len(),
                 summands: Arc::new(Terms { code: code.clone(), terms }),
             },
             outputs: outputs.collect(),
             spans: windows.iter().map(|windows| Range::relative(windows)).collect(),
             windows,
+            ends_us,
+            ends,
             rest,
         })
     }
@@ -161,15 +174,18 @@ impl WindowTotals {
             Some(span) => Ok(span.at(at_us)),
             None => Range::of(windows, scope),
         });
-        ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(at_us))).chain([at_us]).collect()
+        let starts_us = ranges.map(|range| range.map_or(at_us, |range| range.after_us.min(range.until_us)));
+        starts_us.chain(self.ends_us.iter().map(|end_us| at_us.saturating_add(*end_us))).collect()
     }
 
     /// Computes the results from `totals`. Returns false if a window must be scanned because it contains an
     /// irregular row (see `Terms`).
     fn compute(&self, totals: &[i128], first: usize, results: &mut [Observed]) -> bool {
         let width = self.measure.width;
-        let at_event = &totals[self.windows.len() * width..];
-        let total = |window: usize, term: usize| at_event[term].wrapping_sub(totals[window * width + term]);
+        let at_ends = &totals[self.windows.len() * width..];
+        let total = |window: usize, term: usize| {
+            at_ends[self.ends[window] * width + term].wrapping_sub(totals[window * width + term])
+        };
         if (0..self.windows.len()).any(|window| total(window, width - 1) != 0) {
             return false;
         }
@@ -297,7 +313,7 @@ impl<'a> Signatures<'a> {
             return None;
         }
         let windows = aggregate.windows.iter().map(|window| match window {
-            Window::Past | Window::Within(_) => Some(signature(window)),
+            Window::Past | Window::Within(_) | Window::OlderThan(_) => Some(signature(window)),
             Window::This(unit, zone) => {
                 Some(signature((unit, zone.map(|zone| &code.resources[usize::from(zone)]))))
             }

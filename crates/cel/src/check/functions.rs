@@ -1,7 +1,7 @@
 //! Type checking of function calls: overload resolution and compile-time arguments such as regular
 //! expressions and time zones.
 
-use super::{Checked, Checker, Resolved};
+use super::{Checked, Checker, Resolved, SPECIAL_FORMS};
 use crate::{
     budget::MeteredRegex,
     calendar::Zone,
@@ -25,7 +25,7 @@ pub(super) const PATTERNS_BYTES_MAX: usize = 32 << 20;
 /// The maximum number of timetables per program. Each can grow to several megabytes.
 const TIMETABLES_MAX: usize = 4;
 
-/// The functions in the `math` namespace.
+/// The `math` functions whose result type depends on their arguments.
 pub(crate) const MATH_FUNCTIONS: [(&str, Function); 8] = [
     ("least", Function::Least),
     ("greatest", Function::Greatest),
@@ -45,8 +45,12 @@ impl Checker<'_> {
         arguments: &[Syntax<'_>],
         span: Span,
     ) -> Checked<NodeId> {
-        if let ("given", [operand]) = (function.text, arguments) {
-            return self.given(operand, span);
+        match (function.text, arguments) {
+            ("given", [operand]) => return self.given(operand, span),
+            ("coalesce", _) => return self.coalesce(arguments, span),
+            ("join_key", _) => return self.join_key(arguments, span),
+            ("lookup", _) => return self.lookup(arguments, span),
+            _ => {}
         }
         let mut first = None;
         if let ("size", [operand]) = (function.text, arguments) {
@@ -111,9 +115,9 @@ impl Checker<'_> {
     ) -> Checked<NodeId> {
         let overloads = || SIGNATURES.iter().filter(|signature| signature.name == function.text);
         if overloads().next().is_none() {
-            let known = SIGNATURES.iter().map(|signature| signature.name).chain(["given"]);
-            let hint = match MATH_FUNCTIONS.iter().find(|(name, _)| *name == function.text) {
-                Some((name, _)) => format!("; did you mean math.{name}?"),
+            let known = SIGNATURES.iter().map(|signature| signature.name).chain(SPECIAL_FORMS);
+            let hint = match math_names().find(|name| *name == function.text) {
+                Some(name) => format!("; did you mean math.{name}?"),
                 // `has` is the closest equivalent in standard CEL.
                 None if function.text == "has" => "; did you mean given?".to_string(),
                 None => did_you_mean(function.text, known),
@@ -125,7 +129,7 @@ impl Checker<'_> {
             overloads().any(|signature| {
                 !matches!(
                     signature.parameters.get(position),
-                    None | Some(Parameter::Value(_) | Parameter::Number)
+                    None | Some(Parameter::Value(_) | Parameter::Number | Parameter::Any)
                 )
             })
         };
@@ -162,11 +166,35 @@ impl Checker<'_> {
             self.check_station(*from, *file, arguments[0].span)?;
             self.check_station(*to, *file, arguments[1].span)?;
         }
-        let call = Node::Call(signature.function, nodes.into_iter().flatten().collect());
+        let nodes: Box<[NodeId]> = nodes.into_iter().flatten().collect();
+        self.check_constants(signature.function, &nodes).map_err(|message| self.error(span, message))?;
+        let call = Node::Call(signature.function, nodes);
         if signature.function.may_change() {
             return self.query_node(call, signature.result, span);
         }
         self.node(call, signature.result, span)
+    }
+
+    /// Rejects constant arguments that are invalid for every event.
+    fn check_constants(&self, function: Function, arguments: &[NodeId]) -> Result<(), String> {
+        let code = &self.builder.code;
+        if function == Function::Extract
+            && let Node::Resource(index) = code.node(arguments[1])
+            && let Resource::Pattern(pattern) = &code.resources[usize::from(*index)]
+            && pattern.groups() > 1
+        {
+            return Err("extract allows at most one capture group; write the others as (?:…)".to_owned());
+        }
+        if function == Function::IpPrefix {
+            for (argument, (version, max)) in arguments[1..].iter().zip([(4, 32), (6, 128)]) {
+                if let Some(Scalar::Integer(bits)) = code.constant(*argument)
+                    && !(0..=max).contains(&bits)
+                {
+                    return Err(format!("invalid IPv{version} prefix length {bits}; use 0 to {max}"));
+                }
+            }
+        }
+        Ok(())
     }
 
     fn argument_error(
@@ -270,7 +298,7 @@ impl Checker<'_> {
         Err(self.error(span, message))
     }
 
-    fn resource(&mut self, resource: Resource, span: Span) -> Checked<NodeId> {
+    pub(super) fn resource(&mut self, resource: Resource, span: Span) -> Checked<NodeId> {
         let index = self.add_resource(resource, span)?;
         self.node(Node::Resource(index), Kind::Text, span)
     }
@@ -304,7 +332,14 @@ impl Checker<'_> {
 
     fn math_call(&mut self, function: Name<'_>, arguments: &[Syntax<'_>], span: Span) -> Checked<NodeId> {
         let Some((_, known)) = MATH_FUNCTIONS.iter().find(|(name, _)| *name == function.text) else {
-            let hint = did_you_mean(function.text, MATH_FUNCTIONS.iter().map(|(name, _)| *name));
+            if math_names().any(|name| name == function.text) {
+                let qualified = Name { text: &format!("math.{}", function.text), span: function.span };
+                return self.call(qualified, &Vec::from_iter(arguments), None, span);
+            }
+            let hint = match function.text {
+                "ln" => "; did you mean log?".to_owned(),
+                other => did_you_mean(other, math_names()),
+            };
             return Err(self.error(function.span, format!("unknown function math.{}{hint}", function.text)));
         };
         let is_variadic = matches!(known, Function::Least | Function::Greatest);
@@ -338,11 +373,18 @@ impl Checker<'_> {
     }
 }
 
+/// Returns the unqualified names of all functions in the `math` namespace.
+fn math_names<'a>() -> impl Iterator<Item = &'a str> {
+    let declared = SIGNATURES.iter().filter_map(|signature| signature.name.strip_prefix("math."));
+    MATH_FUNCTIONS.iter().map(|(name, _)| *name).chain(declared)
+}
+
 fn accepts(signature: &Signature, given: &[Option<Kind>]) -> bool {
     signature.parameters.len() == given.len()
         && signature.parameters.iter().zip(given).all(|(parameter, kind)| match (parameter, kind) {
             (Parameter::Value(wanted), Some(kind)) => wanted == kind,
             (Parameter::Number, Some(kind)) => kind.is_number(),
+            (Parameter::Any, Some(_)) => true,
             (Parameter::Pattern | Parameter::Network | Parameter::Zone | Parameter::Timetable, None) => true,
             _ => false,
         })

@@ -3,9 +3,11 @@
 
 use super::{Checked, Checker, Resolved};
 use crate::{
+    aggregate::Range,
     calendar::UNITS,
     code::{Aggregate, LEVELS_MAX, Node, NodeId, Reducer, Step, TooLarge, Window},
     durations,
+    sample::RANK_MAX,
     scalar::{Kind, Scalar},
     syntax::{Name, Operator, Span, Syntax, SyntaxKind},
 };
@@ -23,8 +25,9 @@ pub(crate) struct Rows {
 }
 
 /// The names of all history methods.
-pub(crate) const METHODS: [&str; 19] = [
+pub(crate) const METHODS: [&str; 23] = [
     "within",
+    "older_than",
     "this",
     "around",
     "since",
@@ -38,12 +41,17 @@ pub(crate) const METHODS: [&str; 19] = [
     "min",
     "max",
     "avg",
+    "stddev",
+    "median",
+    "percentile",
     "exists",
     "all",
     "exists_one",
     "first",
     "last",
 ];
+
+const PERCENTILE_USAGE: &str = "map(e, e.amount).percentile(95)";
 
 impl Checker<'_> {
     pub(super) fn rows(&self, entity: usize, history: usize) -> Rows {
@@ -58,23 +66,15 @@ impl Checker<'_> {
         arguments: &[Syntax<'_>],
         span: Span,
     ) -> Checked<Resolved> {
-        if !METHODS.contains(&function.text) {
-            let hint = match function.text {
-                "count" | "length" | "len" => "; did you mean size?".to_string(),
-                other => did_you_mean(other, METHODS),
-            };
-            return Err(
-                self.error(function.span, format!("unknown history method `{}`{hint}", function.text))
-            );
-        }
-        if rows.is_distinct && matches!(function.text, "recent" | "session" | "map") {
-            let message = format!("distinct() must come after {}()", function.text);
-            return Err(self.error(function.span, message));
-        }
+        rows.check_method(function.text).map_err(|message| self.error(function.span, message))?;
         match function.text {
             "within" => {
                 let width = self.duration_argument(function, arguments)?;
                 rows.add(Window::Within(width));
+            }
+            "older_than" => {
+                let age = self.duration_argument(function, arguments)?;
+                rows.add(Window::OlderThan(age));
             }
             "around" => {
                 let width = self.duration_argument(function, arguments)?;
@@ -129,6 +129,12 @@ impl Checker<'_> {
                 return Ok(Resolved::Scalar(node));
             }
         }
+        let range = Range::fixed_offsets(&rows.windows);
+        if range.after_us >= range.until_us {
+            let message = "the window is always empty; both durations count back from the event, as in \
+                           .within(\"14d\").older_than(\"7d\")";
+            return Err(self.error(function.span, message));
+        }
         Ok(Resolved::Rows(rows))
     }
 
@@ -160,7 +166,12 @@ impl Checker<'_> {
                 let one = self.constant(&Scalar::Integer(1), span)?;
                 self.node(Node::CompareIntegers(Operator::Equal, size, one), Kind::Bool, span)
             }
-            ("sum" | "min" | "max" | "avg" | "last" | "first", _) => {
+            ("sum" | "min" | "max" | "avg" | "stddev" | "median" | "percentile" | "last" | "first", _) => {
+                let (arguments, rank) = match (function.text, arguments) {
+                    ("percentile", [] | [_, _]) => return Err(self.usage_error(function, PERCENTILE_USAGE)),
+                    ("percentile", [lambda @ .., percent]) => (lambda, self.rank(percent)?),
+                    _ => (arguments, RANK_MAX / 2),
+                };
                 // payments.sum(p, p.cents) is short for payments.map(p, p.cents).sum().
                 if !arguments.is_empty() {
                     let element = Some(self.lambda(&rows, function, arguments, Checker::scalar)?);
@@ -172,29 +183,51 @@ impl Checker<'_> {
                     }
                     rows.element = element;
                 }
-                self.reduce_elements(rows, function, span)
+                self.reduce_elements(rows, function, rank, span)
             }
             _ => Err(self.usage_error(function, "size(), or filter(e, …).size()")),
         }
     }
 
-    fn reduce_elements(&mut self, rows: Rows, function: Name<'_>, span: Span) -> Checked<NodeId> {
+    /// Converts the argument of `percentile` to a rank.
+    fn rank(&mut self, percent: &Syntax<'_>) -> Checked<u32> {
+        let node = self.scalar(percent)?;
+        let number = match self.builder.code.constant(node) {
+            Some(Scalar::Integer(number)) => Some(number as f64),
+            Some(Scalar::Decimal(number)) => Some(number.to_f64()),
+            _ => None,
+        };
+        // A number such as 0.95 is almost certainly meant as a fraction, as in SQL and pandas.
+        let Some(number) = number.filter(|number| *number == 0.0 || (1.0..=100.0).contains(number)) else {
+            let text = self.text(percent.span);
+            let message = format!("invalid percentile `{text}`; use a constant from 1 to 100, such as 95");
+            return Err(self.error(percent.span, message));
+        };
+        Ok((number * f64::from(RANK_MAX / 100)).round() as u32)
+    }
+
+    /// Checks a reducer of mapped values. `rank` applies only to `median` and `percentile`.
+    fn reduce_elements(&mut self, rows: Rows, function: Name<'_>, rank: u32, span: Span) -> Checked<NodeId> {
         let name = function.text;
         let Some(element) = rows.element else {
             let message = match name {
                 "last" | "first" => {
                     format!("{name}() returns an event; select a column, as in .{name}().amount")
                 }
+                "percentile" => return Err(self.usage_error(function, PERCENTILE_USAGE)),
                 _ => format!("{name}() requires a value to aggregate, as in .map(e, e.amount).{name}()"),
             };
             return Err(self.error(function.span, message));
         };
         let kind = self.builder.code.kind(element);
         let is_summable = kind.is_number() || kind == Kind::Duration;
+        let fractional = if kind == Kind::Integer { Kind::Decimal } else { kind };
         let (reducer, result) = match name {
             "sum" if is_summable => (Reducer::Sum, kind),
-            "avg" if is_summable => {
-                (Reducer::Average, if kind == Kind::Integer { Kind::Decimal } else { kind })
+            "avg" if is_summable => (Reducer::Average, fractional),
+            "median" | "percentile" if is_summable => (Reducer::Percentile(rank), fractional),
+            "stddev" if is_summable => {
+                (Reducer::Deviation, if kind.is_number() { Kind::Float } else { kind })
             }
             "min" if kind != Kind::Bool => (Reducer::Least, kind),
             "max" if kind != Kind::Bool => (Reducer::Greatest, kind),
@@ -258,7 +291,10 @@ impl Checker<'_> {
         let [Syntax { kind: SyntaxKind::Name(name), span, .. }, body] = arguments else {
             let example = match function.text {
                 "map" => "map(e, e.amount)".to_owned(),
-                "sum" | "min" | "max" | "avg" | "first" | "last" => format!("{}(e, e.amount)", function.text),
+                "percentile" => PERCENTILE_USAGE.to_owned(),
+                "sum" | "min" | "max" | "avg" | "stddev" | "median" | "first" | "last" => {
+                    format!("{}(e, e.amount)", function.text)
+                }
                 name => format!("{name}(e, e.amount > 100)"),
             };
             return Err(self.usage_error(function, &example));
@@ -329,6 +365,26 @@ impl Checker<'_> {
 }
 
 impl Rows {
+    /// Checks that the method `name` exists and can follow the earlier methods of the chain.
+    fn check_method(&self, name: &str) -> Result<(), String> {
+        let hint = match name {
+            "recent" | "session" | "map" | "older_than" if self.is_distinct => {
+                return Err(format!("distinct() must come after {name}()"));
+            }
+            // Windows are applied before steps, which would change the meaning of this chain.
+            "older_than" if self.steps.iter().any(|step| !matches!(step, Step::Filter(_))) => {
+                return Err("older_than() must come before recent() and session()".to_owned());
+            }
+            _ if METHODS.contains(&name) => return Ok(()),
+            "count" | "length" | "len" => "; did you mean size?".to_owned(),
+            "mean" => "; did you mean avg?".to_owned(),
+            "std" => "; did you mean stddev?".to_owned(),
+            "quantile" => "; did you mean percentile?".to_owned(),
+            _ => did_you_mean(name, METHODS),
+        };
+        Err(format!("unknown history method `{name}`{hint}"))
+    }
+
     fn add(&mut self, window: Window) {
         if !self.windows.contains(&window) {
             self.windows.push(window);

@@ -6,12 +6,14 @@ mod histories;
 mod models;
 mod names;
 mod operators;
+mod special_forms;
 
 #[cfg(test)]
 pub(crate) use functions::MATH_FUNCTIONS;
 #[cfg(test)]
 pub(crate) use histories::METHODS;
 pub(crate) use histories::Rows;
+pub(crate) use special_forms::SPECIAL_FORMS;
 
 use crate::{
     code::{Code, CodeBuilder, Node, NodeId, Origin, Subexpression, TooLarge},
@@ -82,6 +84,10 @@ pub(crate) struct Checker<'a> {
     patterns: FxHashMap<String, u16>,
     /// The resource index of each timetable, by file name.
     timetables: FxHashMap<String, u16>,
+    /// The resource node and value type of each lookup table, by file name, column and key type.
+    lookups: FxHashMap<(String, String, Kind), (NodeId, Kind)>,
+    /// The number of bytes parsed for `lookups`.
+    lookup_bytes: usize,
     /// The remaining size budget for compiled regular expressions.
     pattern_bytes_left: usize,
     /// The lambda variables in scope, innermost last.
@@ -103,6 +109,8 @@ impl<'a> Checker<'a> {
             zones: Vec::new(),
             patterns: FxHashMap::default(),
             timetables: FxHashMap::default(),
+            lookups: FxHashMap::default(),
+            lookup_bytes: 0,
             pattern_bytes_left: PATTERNS_BYTES_MAX,
             bound: Vec::new(),
             depth: 0,

@@ -7,18 +7,23 @@ use crate::{
     scores::ModelInput,
     syntax::{Span, Syntax},
 };
+use tollgate_models::InputKind;
 
 impl Checker<'_> {
-    pub(crate) fn model_input(&mut self, syntax: &Syntax<'_>) -> Checked<ModelInput> {
+    pub(crate) fn model_input(&mut self, syntax: &Syntax<'_>, expected: InputKind) -> Checked<ModelInput> {
         let node = self.scalar(syntax)?;
         let kind = self.builder.code.kind(node);
-        if kind.is_number() || kind == Kind::Bool {
+        let (is_valid, remedy) = match expected {
+            InputKind::Text => {
+                (kind == Kind::Text, "strings for this input; pass the category, not its code")
+            }
+            _ => (kind.is_number() || kind == Kind::Bool, "numbers for this input; convert or compare it"),
+        };
+        if is_valid || expected == InputKind::Unused {
             return Ok(ModelInput(Subexpression { origin: self.origin(syntax.span), node }));
         }
         let (text, kind) = (self.text(syntax.span), kind.description());
-        let message = format!(
-            "`{text}` is {kind}, but a model input must be a number or a boolean; convert or compare it"
-        );
+        let message = format!("`{text}` is {kind}, but the model was trained with {remedy}");
         Err(self.error(syntax.span, message))
     }
 

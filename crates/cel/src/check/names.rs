@@ -2,7 +2,7 @@
 
 use super::{Checked, Checker, Resolved};
 use crate::{
-    code::{ColumnLocation, Node, NodeId},
+    code::{ColumnLocation, Node, NodeId, reachable},
     scalar::{Kind, Scalar},
     syntax::{Name, Span, Syntax, SyntaxKind},
 };
@@ -43,7 +43,7 @@ impl Checker<'_> {
         }
         let matches_name = |other: &str| other.eq_ignore_ascii_case(name);
         if let Some((position, kind)) = self.variable(name) {
-            let node = self.node(Node::Variable(position), kind, span)?;
+            let node = self.stored_value(Node::Variable(position), kind, span)?;
             self.record(span, node);
             return Ok(Resolved::Scalar(node));
         }
@@ -57,6 +57,17 @@ impl Checker<'_> {
         }
     }
 
+    /// Adds a node that reads an event field or a history column. A BOOLEAN is stored as 0 or 1, so it
+    /// becomes an integer comparison, which filters and rule indexes can optimize.
+    fn stored_value(&mut self, node: Node, kind: Kind, span: Span) -> Checked<NodeId> {
+        if kind != Kind::Bool {
+            return self.node(node, kind, span);
+        }
+        let (number, one) =
+            (self.node(node, Kind::Integer, span)?, self.constant(&Scalar::Integer(1), span)?);
+        self.node(Node::CompareIntegers(crate::syntax::Operator::Equal, number, one), kind, span)
+    }
+
     /// Returns the index and type of the event field called `name`.
     pub(crate) fn variable(&self, name: &str) -> Option<(u16, Kind)> {
         let mut variables = self.names.variables.iter().enumerate();
@@ -65,9 +76,40 @@ impl Checker<'_> {
         Some((position as u16, Kind::of(variable.column_type)))
     }
 
+    /// Returns the error for a name whose definition was rejected.
+    pub(super) fn invalid_name_error(&self, name: &str, span: Span) -> Option<super::ExpressionError> {
+        let is_invalid = self.failed_names.iter().any(|faulty| faulty == name);
+        is_invalid
+            .then(|| self.error(span, format!("the definition of `{name}{}", crate::INVALID_DEFINITION)))
+    }
+
+    /// Checks a numeric expression in which `parameter` is an integer that follows the event's fields. Also
+    /// returns whether the expression uses it.
+    pub(crate) fn formula(&mut self, syntax: &Syntax<'_>, parameter: &str) -> Checked<(NodeId, bool)> {
+        let variable =
+            self.node(Node::Variable(self.names.variables.len() as u16), Kind::Integer, syntax.span)?;
+        self.bound.push((parameter.to_owned(), Resolved::Scalar(variable)));
+        let node = self.scalar(syntax)?;
+        let code = &self.builder.code;
+        let is_used_by = |roots| {
+            let parts = reachable(roots, |node, pending| code.visit_parts(node, |part| pending.push(part)));
+            parts.contains(&variable)
+        };
+        let message = if !code.kind(node).is_number() {
+            format!("`{}` is {}, not a number", self.text(syntax.span), code.kind(node).description())
+        } else if is_used_by(code.queries.clone()) {
+            format!(
+                "`{parameter}` is not known until histories and lists have been read; use it outside them"
+            )
+        } else {
+            return Ok((node, is_used_by(vec![node])));
+        };
+        Err(self.error(syntax.span, message))
+    }
+
     fn unknown_name_error(&self, name: &str, span: Span) -> super::ExpressionError {
-        if self.failed_names.iter().any(|faulty| faulty == name) {
-            return self.error(span, format!("the definition of `{name}` has an error"));
+        if let Some(error) = self.invalid_name_error(name, span) {
+            return error;
         }
         let has_column = |(_, resolved): &&(String, Resolved)| {
             let Resolved::Row { entity, history, .. } = resolved else { return false };
@@ -93,7 +135,9 @@ impl Checker<'_> {
             return self.row_member(rows, function.text == "last", name, span).map(Resolved::Scalar);
         }
         match self.resolve(receiver)? {
-            Resolved::Entity(entity) => self.entity_member(entity, name, span),
+            Resolved::Entity(entity) => self
+                .entity_member(entity, name, span)
+                .map_err(|error| self.invalid_name_error(name.text, name.span).unwrap_or(error)),
             Resolved::Row { entity, history, depth } => {
                 self.column(entity, history, name, self.depth - depth, span).map(Resolved::Scalar)
             }
@@ -101,7 +145,8 @@ impl Checker<'_> {
                 let found = self.names.lists.iter().position(|list| list.eq_ignore_ascii_case(name.text));
                 found.map(Resolved::List).ok_or_else(|| {
                     let hint = did_you_mean(name.text, self.names.lists.iter().map(String::as_str));
-                    self.error(name.span, format!("unknown list `{}`{hint}", name.text))
+                    let unknown = self.error(name.span, format!("unknown list `{}`{hint}", name.text));
+                    self.invalid_name_error(name.text, name.span).unwrap_or(unknown)
                 })
             }
             Resolved::Rows(rows) => {
@@ -150,7 +195,7 @@ impl Checker<'_> {
         let location = ColumnLocation::new(table.layout.slots[column], column_type);
         let column =
             Node::Column { level: level as u8, location, is_nullable: table.columns[column].nullable };
-        self.node(column, Kind::of(column_type), span)
+        self.stored_value(column, Kind::of(column_type), span)
     }
 
     fn entity_member(&mut self, entity: usize, name: Name<'_>, span: Span) -> Checked<Resolved> {
@@ -182,7 +227,8 @@ impl Checker<'_> {
         let default = if default_now {
             Some(self.node(Node::Now, Kind::Time, span)?)
         } else {
-            Scalar::of(&value).map(|value| self.constant(&value, span)).transpose()?
+            let scalar = value.as_boolean(column_type).map(Scalar::Bool).or_else(|| Scalar::of(&value));
+            scalar.map(|value| self.constant(&value, span)).transpose()?
         };
         let node = Node::EntityColumn { entity: entity as u16, location, default };
         self.query_node(node, Kind::of(column_type), span).map(Resolved::Scalar)

@@ -3,6 +3,8 @@
 
 mod geo;
 mod identifiers;
+mod keys;
+mod normal_forms;
 mod numbers;
 mod strings;
 mod times;
@@ -23,6 +25,9 @@ impl Function {
             Family::Numbers => numbers::call(self, &arguments),
             Family::Times => times::call(self, &arguments),
             Family::Identifiers => identifiers::call(self, &arguments),
+            Family::NormalForms => normal_forms::call(self, &arguments),
+            Family::Keys => keys::call(self, &arguments),
+            Family::Powers => numbers::power(self, &arguments),
             Family::Geo => geo::call(self, &arguments),
         }
     }

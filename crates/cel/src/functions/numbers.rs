@@ -2,10 +2,14 @@
 
 use super::{Arguments, Function};
 use crate::{
+    budget,
     evaluate::{NoValue, Outcome},
     scalar::Scalar,
 };
 use tollgate_schema::value::{Decimal, decimal::DECIMAL_ONE};
+
+/// Budget steps for a power or a logarithm.
+const POWER_STEPS: u64 = 4;
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let first = arguments.scalar(0)?;
@@ -37,6 +41,28 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         },
     };
     result.ok_or(NoValue::Overflow).map(Some)
+}
+
+/// Evaluates a power or a logarithm. Unlike the standard library, `libm` returns the same result on every
+/// platform.
+pub(super) fn power<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
+    budget::charge(POWER_STEPS);
+    let number = arguments.float(0)?;
+    let result = match function {
+        Function::SquareRoot => libm::sqrt(number),
+        Function::Power => libm::pow(number, arguments.float(1)?),
+        Function::Exp => libm::exp(number),
+        Function::Log1p => libm::log1p(number),
+        Function::Log2 => libm::log2(number),
+        Function::Log10 => libm::log10(number),
+        _ => libm::log(number),
+    };
+    // The infinite results of `log(0)` and `pow(0, -1)` are undefined, like a division by zero.
+    let may_overflow = matches!(function, Function::Power | Function::Exp) && number != 0.0;
+    match Scalar::float(result) {
+        None if may_overflow && !result.is_nan() => Err(NoValue::Overflow),
+        result => Ok(result),
+    }
 }
 
 /// Applies `floor`, `ceil`, `round` or `trunc`, preserving the number's type.

@@ -26,6 +26,10 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
             let Some(Resource::Pattern(pattern)) = arguments.resource(1) else { return Ok(None) };
             return boolean(pattern.is_match(&text));
         }
+        Function::Extract => {
+            let Some(Resource::Pattern(pattern)) = arguments.resource(1) else { return Ok(None) };
+            pattern.extract(&text).map(|part| part.to_owned().into())
+        }
         Function::IndexOf | Function::LastIndexOf => {
             let part = arguments.text(1)?;
             let found = if function == Function::IndexOf { text.find(&*part) } else { text.rfind(&*part) };
@@ -87,7 +91,7 @@ fn call_on_bytes(function: Function, bytes: Cow<'_, [u8]>) -> Option<Scalar<'sta
 }
 
 /// Formats a value as CEL's `string()` does, so that it can be parsed back.
-fn to_cel_string(value: &Scalar<'_>) -> String {
+pub(super) fn to_cel_string(value: &Scalar<'_>) -> String {
     let text = value.to_string();
     match (value.kind(), value) {
         (Kind::Time, _) if text.len() > 10 => text.replacen(' ', "T", 1) + "Z",

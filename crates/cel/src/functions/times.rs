@@ -42,16 +42,16 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
 
 /// Extracts a date or time component from a local timestamp.
 fn component(function: Function, local_us: i64) -> i64 {
-    let date = date_of(local_us);
+    let date = || date_of(local_us);
     let time_of_day_us = local_us.rem_euclid(MICROS_PER_DAY);
     let seconds = time_of_day_us / MICROS_PER_SECOND;
     match function {
-        Function::Year | Function::YearIn => i64::from(date.year),
-        Function::Month | Function::MonthIn => i64::from(date.month) - 1,
-        Function::DayOfYear | Function::DayOfYearIn => date.days_since_new_year(),
-        Function::DayOfMonth | Function::DayOfMonthIn => i64::from(date.day) - 1,
-        Function::Date | Function::DateIn => i64::from(date.day),
-        Function::DayOfWeek | Function::DayOfWeekIn => days_since_sunday(date.to_days()),
+        Function::Year | Function::YearIn => i64::from(date().year),
+        Function::Month | Function::MonthIn => i64::from(date().month) - 1,
+        Function::DayOfYear | Function::DayOfYearIn => date().days_since_new_year(),
+        Function::DayOfMonth | Function::DayOfMonthIn => i64::from(date().day) - 1,
+        Function::Date | Function::DateIn => i64::from(date().day),
+        Function::DayOfWeek | Function::DayOfWeekIn => days_since_sunday(local_us.div_euclid(MICROS_PER_DAY)),
         Function::Hours | Function::HoursIn => seconds / 3600,
         Function::Minutes | Function::MinutesIn => seconds / 60 % 60,
         Function::Seconds | Function::SecondsIn => seconds % 60,

@@ -45,6 +45,20 @@ distance_km(48.2, 16.4, 48.2, 16.4) == 0 && distance_km(48, 16, -34, 151) > 1500
 speed_kmh(48, 16, now, 49, 16, now - duration("1h")) > 100 && speed_kmh(48, 16, now, 49, 16, now) > 100000
 travel_time(1, cents - 2, "hops.csv") == duration("150s")
 travel_time("DE", country, "hops.csv") == duration("1h")
+math.sqrt(cents + 4) == 3 && math.pow(amount, 2) == 6.25 && math.log10(1000) == 3 && math.log2(8) == 3
+math.log(cents) == 1.6094379124341003 && math.log1p(1e-20) == 1e-20 && math.exp(2) == 7.38905609893065
+"ÄB".lower() == "äb" && "äß".upper() == "ÄSS" && merchant.extract("h(.)") == "o" && merchant.extract("h.") == "ho"
+text_normal(" Ｓtra\u200bße\u00a0\t E\u00ad\u0301 ") == "strasse é" && text_normal("A\x00b\n c") == "ab c"
+iban_normal("iban: gb82 west-１２\u200b") == "GB82WEST12" && iban_normal("Ibanez") == "IBANEZ"
+ip_normal("[2001:DB8:0::01%eth0]:443") == "2001:db8::1" && ip_normal("::1:80") == "::1:80"
+ip_normal("::ffff:a00:1") == "10.0.0.1" && ip_normal(" 010.0.0.001:80") == "10.0.0.1"
+ip_prefix("10.1.255.3", 20, 0) == "10.1.240.0/20" && ip_prefix("10.1.2.3", 32, 0) == "10.1.2.3/32"
+ip_prefix("1:2:3:4:5::", 0, 64) == "1:2:3:4::/64" && ip_prefix("1::", 0, 0) == "::/0"
+hash(merchant) == 7495493043192052690 && hash(cents) == hash("5") && bucket(cents, "a") == 4
+join_key(country, cents, amount, "") == "AT|5|2.5|" && join_key("a|", r"\") == r"a\||\\"
+coalesce(account.name, "", country) == "AT" && coalesce(cents / 0, amount, 1) == 2.5 && coalesce(0, 1) == 0
+lookup("codes.csv", cents, "rate") == 1.5 && lookup("codes.csv", "05", "zip") == "01067"
+lookup("codes.csv", 5, "risky") && !given(lookup("codes.csv", 6, "rate")) && !given(lookup("codes.csv", "5", "zip"))
 "#;
 
 #[test]
@@ -86,6 +100,13 @@ fn undefined_results_are_unknown() {
         "distance_km(100, 0, 0, 0) > 5",
         "travel_time(\"1\", \"AT\", \"hops.csv\") > duration(\"1h\")",
         "travel_time(merchant, \"AT\", \"hops.csv\") > duration(\"1h\")",
+        "ip_normal('1.2.3') == ''",
+        "ip_normal('1.2.3.256') == ''",
+        "ip_prefix(merchant, 24, 64) == ''",
+        "merchant.extract('x') == ''",
+        "join_key(merchant, cents) == ''",
+        "bucket(cents, 'a') < 100",
+        "coalesce(cents, amount) == 0",
         "math.abs(-9223372036854775807 - 1) > 5",
     ] {
         let event = [("country", Value::from("AT")), ("merchant", Value::from("Shop"))];
@@ -103,6 +124,19 @@ fn invalid_calls_show_usage() {
         ("in_network(country, \"10.0.0\")", "10.0.0.0/8"),
         ("now.getHours(\"Europe/Berlni\") > 5", "did you mean Europe/Berlin?"),
         ("country.startWith(\"a\")", "did you mean startsWith?"),
+        ("sqrt(5) > 5", "did you mean math.sqrt?"),
+        ("math.pow(2) > 5", "math.pow(amount, 2)"),
+        ("country.extract('(a)(b)') == ''", "at most one capture group"),
+        ("ip_prefix(country, 64, 24) == ''", "invalid IPv4 prefix length 64"),
+        ("coalesce(country, 0) == 0", "`country` is a string and `0` is a number"),
+        ("join_key() == ''", "at least two arguments"),
+        ("lookup('codes.csv', cents, 'rates') > 1", "did you mean rate?"),
+        ("lookup('twice.csv', country, 'b') > 1", "line 3: key \"x\" appears twice"),
+        ("lookup('twice.csv', cents, 'b') > 1", "line 2: key \"x\" is not an integer"),
+        ("account.payments.percentile(p, p.cents, 0.95) > 5", "from 1 to 100"),
+        ("account.payments.map(p, p.cents).percentile() > 5", "percentile(95)"),
+        ("account.payments.older_than('7d').within('7d').size() > 5", "always empty"),
+        ("account.payments.recent(3).older_than('7d').size() > 5", "must come before recent()"),
         ("least(5, 6) > 5", "did you mean math.least?"),
         ("math.least(country) > 5", "expected math.least(a, b)"),
         ("distance_km(1, 2, 3) > 5", "distance_km(lat, lon, p.lat, p.lon)"),

@@ -8,4 +8,5 @@ mod packs;
 mod random;
 mod reference;
 mod semantics;
+mod statistics;
 mod support;

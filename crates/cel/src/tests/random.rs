@@ -103,7 +103,16 @@ struct Payment {
 /// An expression fragment and its naive implementation over a newest-first list.
 type Model<T> = (&'static str, fn(Vec<Payment>, i64) -> T);
 
-const WINDOWS: [Model<Vec<Payment>>; 9] = [
+const WINDOWS: [Model<Vec<Payment>>; 12] = [
+    (".within(\"1h\").older_than(\"1s\")", |list, now| {
+        filtered(list, |p| (SECOND..HOUR).contains(&(now - p.at)))
+    }),
+    (".older_than(\"1m\").recent(3)", |list, now| {
+        filtered(list, |p| p.at <= now - 60 * SECOND).into_iter().take(3).collect()
+    }),
+    (".older_than(\"12m\").this(\"hour\")", |list, now| {
+        filtered(list, |p| now.div_euclid(HOUR) * HOUR <= p.at && p.at <= now - 720 * SECOND)
+    }),
     ("", |list, now| filtered(list, |p| p.at <= now)),
     (".within(\"1h\")", |list, now| filtered(list, |p| now - HOUR < p.at && p.at <= now)),
     (".within(\"1s\")", |list, now| filtered(list, |p| now - SECOND < p.at && p.at <= now)),

@@ -4,7 +4,7 @@
 use super::support::{Policy, World};
 use crate::{
     calendar::UNITS,
-    check::{MATH_FUNCTIONS, METHODS},
+    check::{MATH_FUNCTIONS, METHODS, SPECIAL_FORMS},
     signatures::SIGNATURES,
 };
 use expect_test::expect_file;
@@ -43,7 +43,11 @@ struct Example {
 impl Example {
     fn new(page: &str) -> Example {
         let mut policy = Policy::new(block(page, "sql"), "payments", &["blocked"]);
-        policy.files = vec![("hops.csv".to_string(), block(page, "csv").to_string())];
+        let file = |name: &str| {
+            let (_, rest) = page.split_once(&format!("`{name}`:")).expect("the page introduces the file");
+            (name.to_string(), block(rest, "csv").to_string())
+        };
+        policy.files = vec![file("hops.csv"), file("countries.csv")];
         let policy = policy.entity("account", Some("accounts"), &[("payments", "payments", "at")]);
         let value = |table: &str, (name, cell): (&&'_ str, &&str)| {
             let table = policy.catalog.table(policy.table(table));
@@ -124,7 +128,9 @@ fn reference_covers_every_function() {
     let functions = functions.chain(METHODS.iter().map(|name| format!(".{name}(")));
     let functions = functions.chain(UNITS.iter().map(|(name, _)| format!("this(\"{name}\")")));
     let shown: String = examples(PAGE).map(|(text, _)| format!("{text}\n")).collect();
-    let missing: Vec<String> =
-        functions.chain(["given(".to_owned()]).filter(|name| !shown.contains(name)).collect();
+    let missing: Vec<String> = functions
+        .chain(SPECIAL_FORMS.map(|name| format!("{name}(")))
+        .filter(|name| !shown.contains(name))
+        .collect();
     assert_eq!(missing, Vec::<String>::new(), "add examples to docs/reference/rule-language.md");
 }

@@ -91,7 +91,14 @@ impl Policy {
             variables,
             entities: Vec::new(),
             lists: lists.iter().map(|l| l.to_string()).collect(),
-            files: vec![("hops.csv".to_string(), "from,to,time\n1,2,90s\n3,2,1m\nAT,DE,1h".to_string())],
+            files: vec![
+                ("hops.csv".to_string(), "from,to,time\n1,2,90s\n3,2,1m\nAT,DE,1h".to_string()),
+                (
+                    "codes.csv".to_string(),
+                    "code;rate;zip;risky\n05;1.5;01067;TRUE\n6;;1010;false".to_string(),
+                ),
+                ("twice.csv".to_string(), "a,b\nx,1\nx,2".to_string()),
+            ],
         }
     }
 
