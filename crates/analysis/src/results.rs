@@ -1,7 +1,8 @@
 //! The results of backtests and reports, as the HTTP API returns them.
 
-use crate::{casework::responses::Numeric, runtime::guards::ByRule};
+use crate::ranking::ScorePerformance;
 use serde::Serialize;
+use tollgate_rules::{casework::responses::Numeric, runtime::guards::ByRule};
 use utoipa::ToSchema;
 
 /// The result of a backtest.
@@ -13,6 +14,8 @@ pub struct BacktestResult {
     /// deploy the pack.
     #[schema(value_type = BTreeMap<String, BTreeMap<String, u64>>)]
     pub guards: ByRule<u64>,
+    /// The ways in which the result may be incomplete.
+    pub warnings: Vec<String>,
 }
 
 /// The backtest result of one policy.
@@ -23,8 +26,12 @@ pub struct PolicyBacktest {
     pub policy: String,
     /// The number of decisions with any difference, such as in the score, reasons or matched rules.
     pub differing: u64,
+    /// Whether any event has an original action. `before` and `changes` cover only those events.
+    pub has_baseline: bool,
     /// The review capacity per day, if the policy has a review queue.
     pub review_capacity: Option<u32>,
+    /// The ranking metrics of the decision score and of each model.
+    pub scores: Vec<ScorePerformance>,
 }
 
 /// The performance report of a pack.
@@ -38,6 +45,8 @@ pub struct PackReport {
 #[derive(Debug, Serialize, ToSchema)]
 pub struct PolicyReport {
     pub policy: String,
+    /// The number of imported events, which are not counted because no rule decided them.
+    pub imported: u64,
     /// The performance across all versions.
     pub all: PolicyPerformance,
     /// The performance of each version, oldest first.
@@ -50,6 +59,8 @@ pub struct PolicyReport {
     pub later_rules: Vec<String>,
     /// The review capacity per day, if the policy has a review queue.
     pub review_capacity: Option<u32>,
+    /// The ranking metrics of the decision score and of each model.
+    pub scores: Vec<ScorePerformance>,
     pub reviews: Option<ReviewQueueStats>,
 }
 

@@ -1,14 +1,7 @@
 //! Data erasure: finds and deletes the rows that a pack stores about one entity (the *subject*). A second
 //! search that finds nothing verifies the erasure. This module does not modify the WAL, snapshots or backups.
 
-use super::{HistorySnapshot, Progress, rows_of};
-use crate::{
-    Policies, Policy,
-    compile::definitions_of,
-    model::{DecisionId, EntityPath, ListUse, text_of},
-    parse_id,
-    runtime::{lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
-};
+use crate::{HistorySnapshot, Progress, rows_of};
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -24,6 +17,13 @@ use tollgate_procedures::{
     },
     system_call::{message, system_call},
     transaction::MultiTx,
+};
+use tollgate_rules::{
+    Policies, Policy,
+    compile::reason_templates,
+    model::{DecisionId, EntityPath, ListUse, text_of},
+    parse_id,
+    runtime::{lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::{
     catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
@@ -175,34 +175,37 @@ pub fn search(
         return Err(Abort::user(format!("key must not be empty; specify the {entity} to erase")));
     }
     progress.begin("searching", None);
-    let matches =
+    let mut matches =
         ErasureMatches { fingerprint: fingerprint(snapshot.catalog()), ..ErasureMatches::default() };
-    let key = first.key(key)?.to_string();
+    // Events from before a column was normalized have the spelling that their caller sent.
+    let normalized = paths.iter().filter_map(|(_, path)| path.key(key).ok());
+    let spellings = normalized.chain([first.literal_key(key).or_else(|_| first.key(key))?]);
     let columns = KeyColumns::new(&paths);
-    let word = Some(key.clone()).filter(|key| is_searchable_in_reasons(key, pack));
-    let mut search = Search { snapshot, progress, key, word, matches };
-    search.tables(pack, &columns)?;
-    let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
-    let ids = decisions.iter().map(|(_, id)| *id).collect();
-    search.lists(
-        policies.of_pack(&pack.name).flat_map(|policy| &policy.sources.lists),
-        &columns.all,
-        &ids,
-    )?;
-    search.ledgers(policies, pack, &paths, &ids)?;
-    search.replies(&paths, &ids)?;
-    search.decisions(&decisions)?;
-    search.audit_log()?;
-    Ok(search.matches)
+    for key in BTreeSet::from_iter(spellings.map(|key| key.to_string())) {
+        let word = Some(key.clone()).filter(|key| is_searchable_in_reasons(key, pack));
+        let mut search = Search { snapshot, progress: &mut *progress, key, word, matches };
+        search.tables(pack, &columns)?;
+        let decisions = search.find_decisions(policies, pack, &paths, &columns)?;
+        let ids = decisions.iter().map(|(_, id)| *id).collect();
+        search.lists(
+            policies.of_pack(&pack.name).flat_map(|policy| &policy.sources.lists),
+            &columns.all,
+            &ids,
+        )?;
+        search.ledgers(policies, pack, &paths, &ids)?;
+        search.replies(&paths, &ids)?;
+        search.decisions(&decisions)?;
+        search.audit_log()?;
+        matches = search.matches;
+    }
+    Ok(matches)
 }
 
 /// Returns whether finding `key` in a reason identifies the subject. A short number could be an amount, and a
 /// word from a reason template occurs for every entity.
 fn is_searchable_in_reasons(key: &str, pack: &PackDef) -> bool {
-    let mut reasons =
-        definitions_of(pack).flat_map(|(_, _, policy)| policy.rules).filter_map(|rule| rule.reason);
     (key.len() >= WORD_BYTES_MIN || key.parse::<i64>().is_err())
-        && !reasons.any(|reason| has_word(reason.get_ref(), key))
+        && !reason_templates(pack).any(|reason| has_word(&reason, key))
 }
 
 impl Search<'_, '_> {
@@ -210,7 +213,7 @@ impl Search<'_, '_> {
     /// identify a different entity.
     fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
         let (catalog, key) = (self.snapshot.catalog(), self.key.clone());
-        let declared = crate::compile::pack_schema::declare(pack)
+        let declared = tollgate_rules::compile::pack_schema::declare(pack)
             .map_err(|error| Abort::Internal(error.to_string()))?
             .0
             .tables;

@@ -2,26 +2,42 @@
 //!
 //! - [`backtest`] replays past events with different rules.
 //! - [`report`] measures the fraud that the rules caught and missed.
+//! - [`import`] stores historical events for backtests.
+//! - [`training`] exports features and labels.
+//! - [`offline`] runs backtests and exports on files, whose columns [`mapping`] converts to events.
 //! - [`erasure`] finds and deletes the data about one entity.
 
 pub mod backtest;
 mod chronology;
 pub mod erasure;
+mod gaps;
+pub mod import;
+mod label_replay;
+pub mod mapping;
 mod metrics;
+pub mod offline;
+pub mod ranking;
 pub mod report;
 pub mod results;
+mod scores;
+pub mod times;
+pub mod training;
 
-use crate::{
-    Policy,
-    casework::decisions::StoredRuleset,
-    model::{DecisionId, Ruleset, SystemTables, text_of},
-};
+pub use scores::RankingOptions;
+
 use rustc_hash::{FxBuildHasher, FxHashMap};
 use smallvec::SmallVec;
 use std::{hash::BuildHasher, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateRulesets, TollgateRulesetsRef},
+    builtin::tables::{TollgateDecisions, TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
+    procedure::Procedure,
+};
+use tollgate_rules::{
+    Policy,
+    casework::decisions::StoredRuleset,
+    model::{DecisionId, Ruleset, SystemTables, text_of},
+    model_store::{self, ModelSet},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -30,6 +46,12 @@ use tollgate_schema::{
     value::Value,
 };
 use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes};
+
+/// Returns the system procedures that erase data.
+pub fn system_procedures() -> [Procedure; 2] {
+    [Procedure::system_multi(erasure::erase), Procedure::system_multi(erasure::erase_from_streams)]
+        .map(Procedure::freeing_space)
+}
 
 /// Progress reporting, throttling and cancellation for long-running work.
 pub trait Progress {
@@ -166,7 +188,9 @@ impl<'v> HistorySnapshot<'v> {
         let mut stored = self.system_rows(TollgateRulesets::ID).map(TollgateRulesetsRef::from);
         let stored = stored.find(|stored| stored.pack() == name && stored.ruleset() == ruleset.0)?;
         let pack = StoredRuleset { at_us: stored.at(), ddl: stored.ddl().to_string() }.pack(name)?;
-        Some(crate::compile(self.catalog(), &pack).ok()?.policies)
+        let read = |hash: &str| model_store::assemble(self.system_rows(TollgateModelChunks::ID), hash);
+        let _models = ModelSet::of([&pack]).load(read);
+        Some(tollgate_rules::compile(self.catalog(), &pack).ok()?.policies)
     }
 
     /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included.
@@ -183,7 +207,11 @@ impl<'v> HistorySnapshot<'v> {
             if let Some(label) = text_of(&column_value(table, row, label))
                 && let Some(id) = text_of(&column_value(table, row, id))
             {
-                labels.add(policy.event.decision_id(&id), &column_value(table, row, home), label.into());
+                labels.add(
+                    policy.event.decision_id(&id),
+                    &column_value(table, row, home),
+                    event.canonical_label(&label).into(),
+                );
             }
             Ok(())
         })?;
@@ -200,7 +228,10 @@ fn rows_of(snapshot: &ReadSnapshot, table: TableId) -> impl Iterator<Item = RowR
 }
 
 /// Returns the policies of a pack that store decisions, or an error if there are none.
-fn policies_with_decisions<'p>(policies: &'p crate::Policies, pack: &str) -> Result<Vec<&'p Policy>, Abort> {
+fn policies_with_decisions<'p>(
+    policies: &'p tollgate_rules::Policies,
+    pack: &str,
+) -> Result<Vec<&'p Policy>, Abort> {
     let found: Vec<&Policy> = policies
         .iter()
         .filter(|policy| policy.id.pack == pack && policy.stores_decisions())
@@ -213,4 +244,28 @@ fn policies_with_decisions<'p>(policies: &'p crate::Policies, pack: &str) -> Res
         )));
     }
     Ok(found)
+}
+
+/// Returns the named policy of a pack, or else its only policy that stores decisions.
+pub fn select_policy<'p>(
+    policies: &'p tollgate_rules::Policies,
+    pack: &str,
+    name: Option<&str>,
+) -> Result<&'p Policy, Abort> {
+    let all = policies_with_decisions(policies, pack)?;
+    let is_selected =
+        |it: &&Policy| name.map_or(all.len() == 1, |name| it.id.name == name || it.id.full_name == name);
+    all.iter().copied().find(is_selected).ok_or_else(|| {
+        let problem = name.map_or("several policies".to_string(), |name| format!("no policy {name}"));
+        let names = Vec::from_iter(all.iter().map(|policy| policy.id.name.as_str())).join(", ");
+        Abort::user(format!("pack {pack} has {problem} for events; use --policy with one of: {names}"))
+    })
+}
+
+/// Returns each history that a policy reads: the indexes of the entity and its history, and the table.
+fn histories_read(policy: &Policy) -> impl Iterator<Item = ((usize, usize), TableId)> {
+    let all = policy.sources.entities.iter().enumerate().flat_map(|(entity, path)| {
+        path.histories.iter().enumerate().map(move |(history, path)| ((entity, history), path.table))
+    });
+    all.filter(|((entity, history), _)| policy.logic.program.reads_history(*entity, *history))
 }

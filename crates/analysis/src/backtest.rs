@@ -6,22 +6,37 @@
 //!
 //! Single-partition policies are replayed one partition at a time, which needs much less memory.
 
-use super::{
+use crate::{
     HistorySnapshot, Labels, NestedProgress, Period, Progress,
     chronology::{Change, Chronology, EventDigest, PastDecision, SharedHistory, event_fingerprint, paced},
+    gaps::Gaps,
+    import,
+    label_replay::LabelReplay,
     metrics::{Comparison, Sample},
     policies_with_decisions,
     results::{BacktestResult, PolicyBacktest},
+    scores::{Observed, RankingOptions, Scores},
 };
-use crate::{
+use rustc_hash::{FxHashMap, FxHashSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
+use tollgate_cel::Observations;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
+    interrupt::Checkpoint,
+    transaction::Outcome,
+};
+use tollgate_rules::{
     CompiledCatalog, Policies, Policy, hex,
-    model::{self, Rule, Ruleset},
+    model::{self, DecisionId, Evaluation, Rule, Ruleset},
     runtime::{
         buffers::Buffers,
         evaluation,
         guards::{self, ByRule},
         inputs::{StoreInputs, Stores},
-        labels,
         ledgers::{self, EntryState},
         lists, output_rows,
         side_effects::{self, set_columns},
@@ -29,16 +44,6 @@ use crate::{
         suppression,
         system_tables::{Partitions, id_of},
     },
-};
-use rustc_hash::{FxHashMap, FxHashSet};
-use std::{
-    borrow::Cow,
-    collections::{BTreeMap, BTreeSet},
-};
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
-    interrupt::Checkpoint,
 };
 use tollgate_schema::{
     catalog::{TableDef, TableId},
@@ -58,18 +63,68 @@ pub struct Backtest<'a> {
     /// Whether to reinstate demoted rules, like a deployment with `--reinstate`.
     pub reinstates: bool,
     pub period: Period,
+    pub ranking: RankingOptions,
 }
 
-/// The accumulated backtest results of one policy.
+/// The state of one policy during a backtest on a server.
 struct PolicyResults<'a> {
     policy: &'a Policy,
     /// The rules that a deployment would leave demoted.
     demoted: Vec<&'a str>,
     labels: Labels,
+    measurements: Measurements<'a>,
+    /// A consumer that receives the events in place of `measurements`.
+    consumer: Option<Consumer<'a>>,
+    buffers: Buffers,
+}
+
+type Consumer<'c> = &'c mut dyn FnMut(&Replayed<'_>) -> Result<(), Abort>;
+
+/// A past event and its new evaluation.
+#[derive(Clone, Copy)]
+pub(crate) struct Replayed<'a> {
+    pub(crate) policy: &'a Policy,
+    pub(crate) id: &'a DecisionId,
+    /// The original decision. Its outcome is `None` if the event came from a file without actions.
+    pub(crate) decision: &'a StoredDecision<'a>,
+    /// The event's final label.
+    pub(crate) label: Option<&'a str>,
+    pub(crate) evaluation: &'a Evaluation<'a>,
+    pub(crate) observations: &'a Observations,
+}
+
+/// The metrics of one policy in a backtest, whether on a server or offline.
+pub(crate) struct Measurements<'a> {
+    policy: &'a Policy,
     comparison: Comparison,
     /// The number of decisions with any difference, such as in the score, reasons or matched rules.
     differing: u64,
-    buffers: Buffers,
+    scores: Scores,
+}
+
+impl<'a> Measurements<'a> {
+    pub(crate) fn new(policy: &'a Policy, ranking: &RankingOptions) -> Measurements<'a> {
+        Measurements { policy, comparison: Comparison::default(), differing: 0, scores: Scores::new(ranking) }
+    }
+
+    pub(crate) fn record(&mut self, event: &Replayed<'_>) {
+        let Replayed { policy, id, decision, label, evaluation, observations } = *event;
+        let (sample, original) = (Sample::new(policy, id, decision, label), &decision.evaluation);
+        let observed = Observed { policy, event: &decision.event, at_us: decision.at_us, observations };
+        self.scores.add(&sample, evaluation, Some(observed));
+        if original.outcome == Outcome::None {
+            self.comparison.after.add(&sample, evaluation.outcome, &evaluation.rules);
+            return;
+        }
+        self.comparison.add(&sample, evaluation.outcome, &evaluation.action, &evaluation.rules);
+        // A file has only the action of a decision.
+        let is_from_file = *original == import::evaluation_of(policy, Cow::from(&*original.action));
+        self.differing += u64::from(if is_from_file {
+            evaluation.action != original.action
+        } else {
+            evaluation != original
+        });
+    }
 }
 
 /// The row count below which the time to copy the rows is negligible.
@@ -80,30 +135,62 @@ impl Backtest<'_> {
     ///
     /// # Errors
     ///
-    /// Fails if the pack stores no decisions, a decision cannot be replayed, or `progress` cancels the run.
+    /// Fails if the period has no events, a decision cannot be replayed, or `progress` cancels the run.
     pub fn run(
         &self,
         snapshot: &HistorySnapshot<'_>,
         progress: &mut dyn Progress,
     ) -> Result<BacktestResult, Abort> {
+        self.replay(snapshot, progress, None)
+    }
+
+    /// Runs the backtest. `consumer` receives the events of the named policy in the order of their decisions.
+    pub(crate) fn replay(
+        &self,
+        snapshot: &HistorySnapshot<'_>,
+        progress: &mut dyn Progress,
+        consumer: Option<(&str, Consumer<'_>)>,
+    ) -> Result<BacktestResult, Abort> {
         let all = self.candidate.map_or_else(|| self.active.clone(), CompiledCatalog::policies);
         let policies = policies_with_decisions(&all, self.pack)?;
+        self.ranking.check(&policies)?;
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
         let mut tallies: Vec<_> = policies.iter().map(|policy| self.tally(policy)).collect();
-        if self.can_replay_per_partition(snapshot, &policies, &shared) {
+        let (is_ordered, mut gaps) = (consumer.is_some(), Gaps::default());
+        if let Some((name, consumer)) = consumer
+            && let Some(tally) = tallies.iter_mut().find(|tally| tally.policy.id.name == name)
+        {
+            tally.consumer = Some(consumer);
+        }
+        if !is_ordered && self.can_replay_per_partition(snapshot, &policies, &shared) {
             progress.begin("judging", Some(snapshot.decisions() as u64));
             for partition in snapshot.partitions() {
-                let replay =
-                    self.prepare(&partition, &shared, &mut tallies, &mut NestedProgress(progress))?;
+                let replay = self.prepare(
+                    &partition,
+                    &shared,
+                    &mut tallies,
+                    &mut gaps,
+                    &mut NestedProgress(progress),
+                )?;
                 progress.advance((partition.decisions() - replay.chronology.decisions.len()) as u64)?;
                 replay.run(&mut tallies, progress)?;
             }
         } else {
-            let replay = self.prepare(snapshot, &shared, &mut tallies, progress)?;
+            let replay = self.prepare(snapshot, &shared, &mut tallies, &mut gaps, progress)?;
             progress.begin("judging", Some(replay.chronology.decisions.len() as u64));
             replay.run(&mut tallies, progress)?;
         }
-        Ok(self.result(tallies))
+        let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect(), progress);
+        result.warnings.extend(gaps.check(self.pack, self.candidate.is_none())?);
+        result.warnings.extend(policies.iter().filter_map(|policy| {
+            let columns = policy.event.changed_inputs(&self.active.get(self.pack, &policy.id.name)?.event)?;
+            Some(format!(
+                "{} computes {columns} differently than the active policy, but this backtest used the \
+                 stored values; to test [event.inputs], backtest a file with --events",
+                policy.id.name
+            ))
+        }));
+        Ok(result)
     }
 
     fn tally<'p>(&self, policy: &'p Policy) -> PolicyResults<'p> {
@@ -112,8 +199,9 @@ impl Backtest<'_> {
             .iter()
             .flat_map(|known| guards::demoted_in(&policy.logic, known))
             .map(|(rule, _)| &*policy.logic.rules[rule].name);
-        let (labels, comparison, buffers) = Default::default();
-        PolicyResults { policy, demoted: demoted.collect(), labels, comparison, differing: 0, buffers }
+        let ((labels, buffers), measurements) =
+            (Default::default(), Measurements::new(policy, &self.ranking));
+        PolicyResults { policy, demoted: demoted.collect(), labels, measurements, consumer: None, buffers }
     }
 
     /// Returns whether replaying each partition separately is possible and worthwhile. Each replay needs a
@@ -148,10 +236,12 @@ impl Backtest<'_> {
         snapshot: &HistorySnapshot<'v>,
         shared: &SharedHistory<'v>,
         tallies: &mut [PolicyResults<'_>],
+        gaps: &mut Gaps,
         progress: &mut dyn Progress,
     ) -> Result<Replay<'v>, Abort> {
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
-        let chronology = Chronology::new(snapshot, shared, &policies, &self.period, progress)?;
+        let chronology =
+            Chronology::new(snapshot, shared, &policies, &self.period, self.candidate.is_none(), progress)?;
         let historical = self.historical_policies(snapshot, &chronology)?;
         for tally in tallies {
             tally.labels = snapshot.labels(tally.policy, progress)?;
@@ -163,13 +253,22 @@ impl Backtest<'_> {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
         }
         let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
-        sandbox.load(snapshot, &readers, &chronology, progress)?;
-        Ok(Replay { chronology, historical, sandbox })
+        sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
+        let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
+        gaps.stored += chronology.decisions.len();
+        gaps.imported += chronology.imported;
+        gaps.has_events_in_period |= !chronology.rulesets.is_empty();
+        gaps.without_label_time += if reads_labels { chronology.without_label_time } else { 0 };
+        Ok(Replay { chronology, historical, sandbox, reads_labels })
     }
 
     /// Returns the lists with their initial entries. A deployment does not add new initial entries to an
     /// existing list, so those are omitted.
-    fn initial_lists(&self, policies: &[&Policy], chronology: &Chronology<'_>) -> Vec<crate::model::ListUse> {
+    fn initial_lists(
+        &self,
+        policies: &[&Policy],
+        chronology: &Chronology<'_>,
+    ) -> Vec<tollgate_rules::model::ListUse> {
         let listed_us = |name: &str, wanted: &str| {
             let is_match = |change: &Change<'_>| matches!(*change, Change::List { list, entry, .. } if (list, entry) == (name, wanted));
             chronology.changes.iter().find(|(_, change)| is_match(change)).map(|(at_us, _)| *at_us)
@@ -191,8 +290,8 @@ impl Backtest<'_> {
         let compile = |ruleset: &Ruleset| {
             let error = || {
                 Abort::user(format!(
-                    "ruleset {ruleset} is incompatible with the current tables; choose a period that \
-                     starts after it was replaced"
+                    "ruleset {ruleset} is incompatible with the current tables, or its model was removed; \
+                     choose a period that starts after it was replaced"
                 ))
             };
             let policies = snapshot.policies(self.pack, *ruleset).ok_or_else(error)?;
@@ -201,9 +300,19 @@ impl Backtest<'_> {
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
-    fn result(&self, tallies: Vec<PolicyResults<'_>>) -> BacktestResult {
+    pub(crate) fn result(
+        &self,
+        tallies: Vec<Measurements<'_>>,
+        progress: &mut dyn Progress,
+    ) -> BacktestResult {
         let (mut policies, mut guards) = (Vec::new(), ByRule::new());
-        for PolicyResults { policy, mut comparison, differing, .. } in tallies {
+        let mut warnings = Vec::new();
+        for Measurements { policy, mut comparison, differing, scores } in tallies {
+            let (name, before, after) =
+                (&policy.id.name, comparison.before.decisions(), comparison.after.decisions());
+            if (1..after).contains(&before) {
+                warnings.push(format!("{name}: the baseline covers only {before} of {after} events"));
+            }
             comparison.after.include(policy);
             let expected = self.expected_declines(policy, &comparison);
             guards.extend((!expected.is_empty()).then(|| (policy.id.name.clone(), expected)));
@@ -211,10 +320,12 @@ impl Backtest<'_> {
                 comparison: comparison.result(),
                 policy: policy.id.name.clone(),
                 differing,
+                scores: scores.finish(policy, comparison.after.period_days(), progress),
+                has_baseline: before > 0,
                 review_capacity: policy.outputs.reviews_per_day,
             });
         }
-        BacktestResult { pack: self.pack.to_string(), policies, guards }
+        BacktestResult { pack: self.pack.to_string(), policies, guards, warnings }
     }
 
     /// Returns the declines per million decisions for each rule that can be guarded.
@@ -233,6 +344,7 @@ struct Replay<'v> {
     /// The historical policies, used if there is no candidate.
     historical: FxHashMap<Ruleset, Vec<Policy>>,
     sandbox: Sandbox,
+    reads_labels: bool,
 }
 
 impl Replay<'_> {
@@ -241,7 +353,8 @@ impl Replay<'_> {
         let Chronology { decisions, changes, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let end = decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
-        let mut changes = changes.iter().peekable();
+        let (mut changes, mut labels) =
+            (changes.iter().peekable(), LabelReplay::new(&self.chronology, &policies));
         for (position, decision) in decisions[..end].iter().enumerate() {
             progress.step()?;
             if position % RowPrefetch::KEYS == 0 {
@@ -249,10 +362,21 @@ impl Replay<'_> {
             }
             while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
                 progress.advance(0)?;
-                self.sandbox.apply(change, *at_us, &policies, decisions)?;
+                self.sandbox.apply(change, *at_us, &policies)?;
             }
-            let done =
-                self.sandbox.decide(decision, &mut tallies[usize::from(decision.policy)], &self.historical);
+            if self.reads_labels && decision.is_in_period {
+                labels.advance(position, progress)?;
+                while labels.write_next(&mut self.sandbox.store)? {
+                    progress.advance(0)?;
+                    self.sandbox.commit();
+                }
+            }
+            let done = self.sandbox.decide(
+                decision,
+                &mut tallies[usize::from(decision.policy)],
+                &self.historical,
+                &labels,
+            );
             done.map_err(|error| {
                 Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id())))
             })?;
@@ -293,10 +417,13 @@ impl Sandbox {
         snapshot: &HistorySnapshot<'_>,
         policies: &[&Policy],
         chronology: &Chronology<'_>,
+        gaps: &mut Gaps,
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
-        for id in tables_read(policies) {
+        let (read, written) =
+            (tables_read(policies), BTreeSet::from_iter(policies.iter().map(|it| it.event.table)));
+        for &id in read.union(&written) {
             let Some(source) = snapshot.catalog().find(&self.store.catalog().table(id).name) else {
                 continue;
             };
@@ -304,7 +431,14 @@ impl Sandbox {
                 Some(policy) => undecided_rows(snapshot, source, policy, policies, chronology, progress)?,
                 None => snapshot.rows(source).collect(),
             };
+            gaps.undecided_rows += if written.contains(&id) { rows.len() } else { 0 };
+            if !read.contains(&id) || rows.is_empty() {
+                continue;
+            }
             let source = snapshot.catalog().table(source);
+            if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|it| it.path.table == id) {
+                gaps.copied_labels.insert(source.name.clone());
+            }
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
             // History tables are scanned newest first, but inserting oldest first is fastest.
@@ -320,13 +454,7 @@ impl Sandbox {
         Ok(())
     }
 
-    fn apply(
-        &mut self,
-        change: &Change<'_>,
-        at: i64,
-        policies: &[&Policy],
-        decisions: &[PastDecision<'_>],
-    ) -> Result<(), Abort> {
+    fn apply(&mut self, change: &Change<'_>, at: i64, policies: &[&Policy]) -> Result<(), Abort> {
         let tables = &policies[0].sources.system_tables;
         let tx = &mut tables.tx(&mut self.store, at);
         match *change {
@@ -362,16 +490,6 @@ impl Sandbox {
             // Ignore duplicate-key errors. If the entry came from a delayed rule that is no longer delayed,
             // the replayed decision has already added it.
             Change::LedgerEntry(row) => _ = self.store.insert(tables.table_id(TollgateLedgers::ID), row),
-            Change::Label(label, position) => {
-                let policy = policies[usize::from(decisions[position].policy)];
-                if let Some(column) =
-                    self.store.catalog().table(policy.event.table).column(label.column_name())
-                {
-                    let mut decision = StoredDecision::read(decisions[position].bytes())?;
-                    decision.adapt_to(&policy.event);
-                    labels::write_label(&policy.event, &mut self.store, &decision, column, label.label())?;
-                }
-            }
         }
         self.commit();
         Ok(())
@@ -382,6 +500,7 @@ impl Sandbox {
         past_decision: &PastDecision<'_>,
         tally: &mut PolicyResults<'_>,
         historical: &FxHashMap<Ruleset, Vec<Policy>>,
+        labels: &LabelReplay<'_>,
     ) -> Result<(), Abort> {
         let mut decided = IdentifiedDecision {
             id: past_decision.id(),
@@ -396,47 +515,53 @@ impl Sandbox {
         let (policy, now_us, mut hits) =
             (original_policy.unwrap_or(tally.policy), past_decision.decided_us, None);
         decision.adapt_to(&policy.event);
-        if past_decision.is_in_period {
+        // Events in the period can read the computed columns of those before it.
+        if past_decision.is_in_period || historical.is_empty() && policy.event.has_computed_outputs() {
             let mark = self.store.mark();
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
-            let (inputs, buffers) = (
-                StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], now_us), event),
-                &mut tally.buffers,
-            );
-            let (evaluation, found) = match original_policy {
-                Some(_) => evaluation::evaluate(
-                    &policy.logic,
-                    event,
-                    at_us,
-                    &inputs,
-                    |rule| decision.has_muted(&rule.name),
-                    buffers,
-                ),
-                None => {
-                    let mut is_suppressed =
-                        suppression::mute_filter(&policy.event, &policy.sources, store, event, now_us);
-                    let is_muted = |rule: &Rule| tally.demoted.contains(&&*rule.name) || is_suppressed(rule);
-                    evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, buffers)
-                }
-            }?;
+            let mut inputs =
+                StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], now_us), event);
+            inputs.hide_later_labels(labels);
+            let mut is_suppressed =
+                suppression::mute_filter(&policy.event, &policy.sources, store, event, now_us);
+            let (demoted, original) = (&tally.demoted, original_policy.map(|_| &*decision));
+            let is_muted = move |rule: &Rule| match original {
+                Some(original) => original.has_muted(&rule.name),
+                None => demoted.contains(&&*rule.name) || is_suppressed(rule),
+            };
+            let (evaluation, found) =
+                evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut tally.buffers)?;
             self.store.rollback_to(mark);
-            let sample = Sample::new(policy, &decided.id, decision, &tally.labels);
-            tally.comparison.add(&sample, evaluation.outcome, &evaluation.action, &evaluation.rules);
-            tally.differing += u64::from(evaluation != decision.evaluation);
-            (decision.evaluation, decision.observations, hits) =
-                (evaluation, Cow::default(), Some(found.counted));
+            let (id, observations) = (&decided.id, &tally.buffers.observations);
+            let label = tally.labels.get(id, &event[policy.home()]);
+            let replayed = Replayed { policy, id, decision, label, evaluation: &evaluation, observations };
+            match &mut tally.consumer {
+                _ if !past_decision.is_in_period => {}
+                Some(consumer) => consumer(&replayed)?,
+                None => tally.measurements.record(&replayed),
+            }
+            decision.extras.computed = policy.logic.computed_values(event, at_us, observations)?;
+            if past_decision.is_in_period {
+                (decision.evaluation, decision.observations, hits) =
+                    (evaluation, Cow::default(), Some(found.counted));
+            }
         }
         let store = &mut [&mut self.store];
         let partitions = &mut Partitions::one(store, &policy.sources, now_us, Checkpoint::NEVER);
         let (table, column_sources) = (policy.event.table, &policy.event.column_sources);
-        match output_rows::insert_row(
-            &mut partitions.at(0),
-            table,
-            column_sources,
-            &decided,
-            &mut tally.buffers.text,
-        ) {
+        let written = if hits.is_none() && decided.decision.extras.import.is_some() {
+            import::insert_row(&policy.event, partitions.store_mut(0), &decided.id, &decided.decision, None)
+        } else {
+            output_rows::insert_row(
+                &mut partitions.at(0),
+                table,
+                column_sources,
+                &decided,
+                &mut tally.buffers.text,
+            )
+        };
+        match written {
             // The key can be a duplicate if, after the decision, a SQL statement updated this row or deleted
             // an earlier row with the same key. Keep the existing row.
             Err(Abort::Write(WriteError::Duplicate { .. })) => {}

@@ -1,25 +1,27 @@
 //! Performance reports for rules, shadow rules and reviewers. A report aggregates stored decisions and labels
 //! without reevaluating any event.
 
-use super::{
+use crate::{
     HistorySnapshot, Labels, Period, Progress,
     metrics::{Comparison, Sample, Scorecard},
     policies_with_decisions,
     results::{
         PackReport, PolicyReport, ReviewQueueStats, ReviewerStats, ShadowComparison, VersionPerformance,
     },
+    scores::{Observed, RankingOptions, Scores},
 };
-use crate::{
+use rustc_hash::FxHashMap;
+use std::collections::BTreeMap;
+use tollgate_cel::Observations;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
+};
+use tollgate_rules::{
     Policies, Policy,
     casework::reviews,
     model::{DecisionId, Ruleset, iso},
     runtime::{stored_decision::StoredDecision, system_tables::id_of},
-};
-use rustc_hash::FxHashMap;
-use std::collections::BTreeMap;
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::{TollgateDecisionsRef, TollgateReviews, TollgateReviewsRef},
 };
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 
@@ -32,11 +34,15 @@ pub fn run(
     policies: &Policies,
     pack: &str,
     period: &Period,
+    ranking: &RankingOptions,
     progress: &mut dyn Progress,
 ) -> Result<PackReport, Abort> {
     let mut reports = Vec::new();
-    for policy in policies_with_decisions(policies, pack)? {
-        reports.push((policy, Report { labels: snapshot.labels(policy, progress)?, ..Report::default() }));
+    let policies = policies_with_decisions(policies, pack)?;
+    ranking.check(&policies)?;
+    for policy in policies {
+        let (labels, scores) = (snapshot.labels(policy, progress)?, Scores::new(ranking));
+        reports.push((policy, Report { labels, scores, ..Report::default() }));
     }
     snapshot.visit_decisions(progress, |row| {
         let row = TollgateDecisionsRef::from(row);
@@ -44,26 +50,60 @@ pub fn run(
         let entry =
             reports.iter_mut().find(|(policy, _)| policy.id.name == decision.policy && pack == decision.pack);
         if let Some((policy, report)) = entry.filter(|_| period.contains(&decision.at_us)) {
-            report.add(policy, &id_of(row.id()), decision);
+            report.add(snapshot, policy, &id_of(row.id()), decision);
         }
         Ok(())
     })?;
-    let shown = reports.into_iter().map(|(policy, report)| report.finish(snapshot, policy));
+    let shown = reports.into_iter().map(|(policy, report)| report.finish(snapshot, policy, progress));
     Ok(PackReport { pack: pack.to_string(), policies: shown.collect() })
 }
 
 #[derive(Default)]
 struct Report {
     labels: Labels,
+    imported: u64,
     all: Scorecard,
+    scores: Scores,
+    /// Earlier versions of the policy, which decode their own model scores. `None` if one no longer compiles.
+    historical: FxHashMap<Ruleset, Option<Policy>>,
     versions: FxHashMap<Ruleset, Scorecard>,
     shadows: FxHashMap<Ruleset, Comparison>,
 }
 
 impl Report {
-    fn add(&mut self, policy: &Policy, id: &DecisionId, mut decision: StoredDecision<'_>) {
+    fn add(
+        &mut self,
+        snapshot: &HistorySnapshot<'_>,
+        policy: &Policy,
+        id: &DecisionId,
+        mut decision: StoredDecision<'_>,
+    ) {
+        if decision.extras.import.is_some() {
+            self.imported += 1;
+            return;
+        }
+        let compile = || {
+            let all = snapshot.policies(&policy.id.pack, decision.ruleset)?;
+            all.into_iter().find(|historical| historical.id.name == policy.id.name)
+        };
+        let original = match decision.ruleset == policy.id.ruleset {
+            true => Some(policy),
+            false => self.historical.entry(decision.ruleset).or_insert_with(compile).as_ref(),
+        };
+        let decoded = original.and_then(|policy| {
+            let observations = Observations::decode(&policy.logic.program, &decision.observations).ok()?;
+            Some((policy, decision.event_for(&policy.event), observations))
+        });
+        let at_us = decision.at_us;
+        let observed = decoded.as_ref().map(|(policy, event, observations)| Observed {
+            policy,
+            event,
+            at_us,
+            observations,
+        });
         decision.adapt_to(&policy.event);
-        let sample = Sample::new(policy, id, &decision, &self.labels);
+        let sample = Sample::new(policy, id, &decision, self.labels.get(id, &decision.event[policy.home()]));
+        self.scores.add(&sample, &decision.evaluation, observed);
         for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
             scorecard.add(&sample, decision.evaluation.outcome, &decision.evaluation.rules);
         }
@@ -98,7 +138,12 @@ impl Report {
         names
     }
 
-    fn finish(mut self, snapshot: &HistorySnapshot<'_>, policy: &Policy) -> PolicyReport {
+    fn finish(
+        mut self,
+        snapshot: &HistorySnapshot<'_>,
+        policy: &Policy,
+        progress: &mut dyn Progress,
+    ) -> PolicyReport {
         self.all.include(policy);
         self.versions.entry(policy.id.ruleset).and_modify(|active| active.include(policy));
         let since_us = self.all.times_us.map(|(_, last_us)| last_us.saturating_sub(IDLE_US));
@@ -123,8 +168,10 @@ impl Report {
             ruleset: ruleset.to_string(),
         });
         PolicyReport {
+            imported: self.imported,
             policy: policy.id.name.clone(),
             all: self.all.result(),
+            scores: self.scores.finish(policy, self.all.period_days(), progress),
             versions: versions.collect(),
             shadows: shadows.collect(),
             idle_rules: idle.into_iter().map(String::from).collect(),

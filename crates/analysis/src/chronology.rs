@@ -1,13 +1,8 @@
 //! The input of a backtest: decisions, labels, and list and ledger changes in chronological order.
 //! Transaction timestamps increase strictly within a partition, so sorting by them restores the execution
-//! order.
+//! order. Imported events are ordered by event time, and then by the order of their import.
 
-use super::{HistorySnapshot, Period, Progress, rows_of};
-use crate::{
-    Policy,
-    model::{DecisionId, Ruleset, text_of},
-    runtime::{inputs::encoded, lists, stored_decision::DecisionHeader, system_tables::id_of},
-};
+use crate::{HistorySnapshot, Period, Progress, rows_of};
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use smallvec::SmallVec;
 use std::{
@@ -22,29 +17,39 @@ use tollgate_procedures::{
         TollgateListsRef,
     },
 };
+use tollgate_rules::{
+    Policy,
+    model::{DecisionId, Ruleset, text_of},
+    runtime::{
+        inputs::encoded,
+        lists,
+        stored_decision::{DecisionExtras, DecisionHeader},
+        system_tables::id_of,
+    },
+};
 use tollgate_schema::{catalog::TableId, row::RowRef, types::VARCHAR_DEFAULT, value::Value};
 use tollgate_storage::{KeyTag, prefetch_bytes};
 
 /// A reference to a stored decision. A backtest holds one per decision, so the struct is kept small: large
 /// allocations add latency to live calls.
-pub(super) struct PastDecision<'v> {
-    pub(super) decided_us: i64,
+pub(crate) struct PastDecision<'v> {
+    pub(crate) decided_us: i64,
     /// The variable-length part of the row: the ID and the encoded decision.
-    pub(super) strings: &'v [u8],
+    pub(crate) strings: &'v [u8],
     /// The index of the policy.
-    pub(super) policy: u16,
+    pub(crate) policy: u16,
     /// The key tag of the first entity, for prefetching.
-    pub(super) key: KeyTag,
+    pub(crate) key: KeyTag,
     /// Whether to reevaluate the decision. Other decisions only contribute their event rows.
-    pub(super) is_in_period: bool,
+    pub(crate) is_in_period: bool,
 }
 
 impl<'v> PastDecision<'v> {
-    pub(super) fn id(&self) -> DecisionId {
+    pub(crate) fn id(&self) -> DecisionId {
         id_of(self.row().id())
     }
 
-    pub(super) fn bytes(&self) -> &'v [u8] {
+    pub(crate) fn bytes(&self) -> &'v [u8] {
         self.row().decision()
     }
 
@@ -54,43 +59,44 @@ impl<'v> PastDecision<'v> {
     }
 }
 
-/// A change to a list, label or ledger. At equal timestamps, changes apply in variant order.
+/// A change to a list or ledger. At equal timestamps, changes apply in variant order.
 #[derive(Clone, Copy)]
-pub(super) enum Change<'v> {
-    Unlist {
-        list: &'v str,
-        entry: &'v str,
-    },
-    List {
-        list: &'v str,
-        entry: &'v str,
-        until: Option<i64>,
-    },
-    /// A label and the index of its decision.
-    Label(TollgateLabelsRef<'v>, usize),
+pub(crate) enum Change<'v> {
+    Unlist { list: &'v str, entry: &'v str },
+    List { list: &'v str, entry: &'v str, until: Option<i64> },
     LedgerEntry(RowRef<'v>),
     Revocation(TollgateLedgersRef<'v>),
 }
 
 #[derive(Default)]
-pub(super) struct Chronology<'v> {
-    pub(super) decisions: Vec<PastDecision<'v>>,
-    pub(super) changes: Vec<(i64, Change<'v>)>,
+pub(crate) struct Chronology<'v> {
+    pub(crate) decisions: Vec<PastDecision<'v>>,
+    pub(crate) changes: Vec<(i64, Change<'v>)>,
+    /// The rows of the label table, each with the index of its decision, sorted by that index and by time.
+    pub(crate) labels: Vec<(usize, TollgateLabelsRef<'v>)>,
+    /// Whether any decision has its own label log.
+    pub(crate) has_label_logs: bool,
+    /// Whether the original decisions are to be reproduced. They saw imported events only after the import.
+    pub(crate) is_verification: bool,
+    /// The number of imported events.
+    pub(crate) imported: usize,
+    /// The number of imported events whose labels all lack a time.
+    pub(crate) without_label_time: usize,
     /// The rulesets that made decisions in the period.
-    pub(super) rulesets: FxHashSet<Ruleset>,
+    pub(crate) rulesets: FxHashSet<Ruleset>,
     /// A digest of the events that have stored decisions, per table.
-    pub(super) digests: FxHashMap<TableId, EventDigest>,
+    pub(crate) digests: FxHashMap<TableId, EventDigest>,
 }
 
 /// An order-independent digest of event fingerprints, for comparing two lists without sorting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct EventDigest {
-    pub(super) count: usize,
+pub(crate) struct EventDigest {
+    pub(crate) count: usize,
     sum: u64,
 }
 
 impl EventDigest {
-    pub(super) fn add(&mut self, fingerprint: (i64, u64)) {
+    pub(crate) fn add(&mut self, fingerprint: (i64, u64)) {
         // Avoid the Fx hasher here: a sum of Fx hashes stays the same when two events swap their timestamps.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(fingerprint);
         (self.count, self.sum) = (self.count + 1, self.sum.wrapping_add(hash));
@@ -99,7 +105,7 @@ impl EventDigest {
 
 /// Returns a fingerprint of an event's timestamp and first entity, which is used to match rows with
 /// decisions.
-pub(super) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64) {
+pub(crate) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i64, u64) {
     let key = match key.as_integer() {
         Some(number) => number as u64,
         None => FxBuildHasher.hash_one(text_of(key)),
@@ -109,7 +115,7 @@ pub(super) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i6
 
 /// Returns a comparator by `key` that yields periodically. Sorting millions of items takes about a second and
 /// must not starve live decisions.
-pub(super) fn paced<T, K: Ord>(
+pub(crate) fn paced<T, K: Ord>(
     progress: &mut dyn Progress,
     key: impl Fn(&T) -> K,
 ) -> impl FnMut(&T, &T) -> Ordering {
@@ -124,21 +130,31 @@ pub(super) fn paced<T, K: Ord>(
 }
 
 impl<'v> Chronology<'v> {
-    pub(super) fn new(
+    pub(crate) fn new(
         snapshot: &HistorySnapshot<'v>,
         shared: &SharedHistory<'v>,
         policies: &[&Policy],
         period: &Period,
+        is_verification: bool,
         progress: &mut dyn Progress,
     ) -> Result<Chronology<'v>, Abort> {
-        let mut chronology = Chronology { changes: shared.lists.clone(), ..Chronology::default() };
+        let mut chronology =
+            Chronology { changes: shared.lists.clone(), is_verification, ..Chronology::default() };
         // Reserve the maximum up front. Untouched pages use no memory, and growing would copy repeatedly.
         chronology.decisions.reserve_exact(snapshot.decisions());
         snapshot.visit_decisions(progress, |row| {
             let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
             let decision = DecisionHeader::read(row.decision())?;
             let Some(position) = policy_position(policies, &decision) else { return Ok(()) };
-            let (policy, is_in_period) = (policies[position], period.contains(&decision.at_us));
+            let (policy, DecisionExtras { import, labels, .. }) = (policies[position], decision.extras()?);
+            chronology.has_label_logs |= !labels.is_empty();
+            chronology.imported += usize::from(import.is_some());
+            let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
+            chronology.without_label_time += usize::from(import.is_some() && lacks_time);
+            let (decided_us, is_in_period) = match import.filter(|_| is_verification) {
+                Some(import) => (if import.is_adopted { 0 } else { import.imported_us }, false),
+                None => (row.at(), period.contains(&decision.at_us)),
+            };
             let key = &decision.value_at(&policy.event, policy.home())?;
             let fingerprint = event_fingerprint(policy, decision.at_us, key);
             chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
@@ -146,15 +162,28 @@ impl<'v> Chronology<'v> {
                 .as_integer()
                 .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
             chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
-            let (decided_us, policy) = (row.at(), position as u16);
+            let policy = position as u16;
             chronology.decisions.push(PastDecision { decided_us, strings, policy, key, is_in_period });
             Ok(())
         })?;
-        // Decisions with equal timestamps are in different partitions, so their order does not matter.
+        // Live decisions with equal timestamps are in different partitions, so their order does not matter.
         chronology
             .decisions
             .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
+        if chronology.imported > 0 {
+            for ties in chronology.decisions.chunk_by_mut(|one, other| one.decided_us == other.decided_us) {
+                ties.sort_by_cached_key(|decision| {
+                    progress.pace();
+                    DecisionHeader::read(decision.bytes()).ok()?.extras().ok()?.import
+                });
+            }
+        }
         chronology.add_labels(snapshot, progress);
+        chronology
+            .labels
+            .sort_unstable_by(paced(progress, |(position, label): &(usize, TollgateLabelsRef<'_>)| {
+                (*position, label.at())
+            }));
         chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
@@ -162,7 +191,7 @@ impl<'v> Chronology<'v> {
     }
 
     /// Returns the event fingerprint of each decision.
-    pub(super) fn fingerprints(
+    pub(crate) fn fingerprints(
         &self,
         policies: &[&Policy],
         progress: &mut dyn Progress,
@@ -214,7 +243,7 @@ impl<'v> Chronology<'v> {
                 let all = &positions[label.id()];
                 let matching =
                     all.iter().find(|at| all.len() == 1 || local.contains(self.decisions[**at].strings));
-                self.changes.extend(matching.map(|position| (label.at(), Change::Label(label, *position))));
+                self.labels.extend(matching.map(|position| (*position, label)));
             }
         }
     }
@@ -238,16 +267,16 @@ fn policy_position(policies: &[&Policy], decision: &DecisionHeader<'_>) -> Optio
 /// The history that all per-partition replays share. It is collected from all partitions, because a past
 /// decision may have written to lists or ledgers outside its own partition.
 #[derive(Default)]
-pub(super) struct SharedHistory<'v> {
+pub(crate) struct SharedHistory<'v> {
     /// List changes, excluding those that the replay makes again.
-    pub(super) lists: Vec<(i64, Change<'v>)>,
+    pub(crate) lists: Vec<(i64, Change<'v>)>,
     /// The timestamps and IDs of the reevaluated decisions that lists or ledgers may reference.
     writers: FxHashSet<(i64, DecisionId)>,
 }
 
 impl<'v> SharedHistory<'v> {
     /// Reads the shared history. `snapshot` must cover all partitions.
-    pub(super) fn new(
+    pub(crate) fn new(
         snapshot: &HistorySnapshot<'v>,
         policies: &[&Policy],
         period: &Period,

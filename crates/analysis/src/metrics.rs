@@ -1,22 +1,20 @@
 //! Metrics for reports and backtests: rule performance, and the differences between two versions.
 
-use super::{
-    Labels,
-    results::{
-        ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, PolicyPerformance, RulePerformance,
-        RulesetComparison,
-    },
+use crate::ranking::{ScoredEvent, UNSCORED};
+use crate::results::{
+    ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, PolicyPerformance, RulePerformance,
+    RulesetComparison,
 };
-use crate::{
+use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
+use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
+use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::{
     Policy,
     casework::{explanation::numeric, responses::Numeric},
     hex,
     model::{DecisionId, iso, text_of},
     runtime::stored_decision::StoredDecision,
 };
-use rustc_hash::{FxHashMap, FxHashSet};
-use std::{borrow::Cow, collections::BTreeMap};
-use tollgate_procedures::transaction::Outcome;
 use tollgate_schema::{
     timestamp::MICROS_PER_DAY,
     types::Type,
@@ -26,7 +24,7 @@ use tollgate_schema::{
 const EXAMPLES_MAX: usize = 5;
 
 /// A decided event with its label and amount.
-pub(super) struct Sample<'a> {
+pub(crate) struct Sample<'a> {
     policy: &'a Policy,
     id: &'a DecisionId,
     decision: &'a StoredDecision<'a>,
@@ -37,18 +35,27 @@ pub(super) struct Sample<'a> {
 
 impl<'a> Sample<'a> {
     /// Creates a sample. The decision's event must already have the policy's column layout.
-    pub(super) fn new(
+    pub(crate) fn new(
         policy: &'a Policy,
         id: &'a DecisionId,
         decision: &'a StoredDecision<'a>,
-        labels: &'a Labels,
+        label: Option<&'a str>,
     ) -> Sample<'a> {
-        let label = labels.get(id, &decision.event[policy.home()]);
         let money = match policy.event.money.map(|money| convert(&decision.event[money], Type::Decimal)) {
             Some(Ok(Value::Decimal(money))) => money,
             _ => Decimal(0),
         };
         Sample { policy, id, decision, label, is_fraud: policy.event.is_fraud(label), money }
+    }
+
+    pub(crate) fn unscored(&self) -> ScoredEvent {
+        ScoredEvent {
+            score: UNSCORED,
+            money: self.money.to_f64(),
+            entity: FxBuildHasher.hash_one(text_of(&self.decision.event[self.policy.home()])),
+            day: self.decision.at_us.div_euclid(MICROS_PER_DAY) as i32,
+            is_fraud: self.is_fraud,
+        }
     }
 
     fn entity_key(&self) -> String {
@@ -131,31 +138,31 @@ impl FraudTotals {
 }
 
 #[derive(Clone, Copy, Default)]
-pub(super) struct RuleMetrics {
+pub(crate) struct RuleMetrics {
     hits: FraudTotals,
     /// The number of matched events that were not accepted.
-    pub(super) declines: u64,
+    pub(crate) declines: u64,
     /// The number of fraudulent events that no other rule caught.
     unique_catches: u64,
-    pub(super) last_fraud_us: Option<i64>,
+    pub(crate) last_fraud_us: Option<i64>,
 }
 
 /// The performance metrics of one policy version.
 #[derive(Default)]
-pub(super) struct Scorecard {
+pub(crate) struct Scorecard {
     all: FraudTotals,
     declined: FraudTotals,
     reviews: u64,
     /// The days that had events.
     days: FxHashSet<i64>,
     /// The timestamps of the first and last events.
-    pub(super) times_us: Option<(i64, i64)>,
-    pub(super) rules: FxHashMap<String, RuleMetrics>,
+    pub(crate) times_us: Option<(i64, i64)>,
+    pub(crate) rules: FxHashMap<String, RuleMetrics>,
     missed: Examples,
 }
 
 impl Scorecard {
-    pub(super) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
+    pub(crate) fn add(&mut self, sample: &Sample<'_>, outcome: Outcome, rules: &[Cow<'_, str>]) {
         // A future-dated event must not extend the period.
         let at_us = sample.decision.at_us.min(sample.decision.decided_us);
         let day = at_us.div_euclid(MICROS_PER_DAY);
@@ -187,26 +194,33 @@ impl Scorecard {
         }
     }
 
-    pub(super) fn decisions(&self) -> u64 {
+    pub(crate) fn decisions(&self) -> u64 {
         self.all.all.events
     }
 
-    pub(super) fn frauds(&self) -> u64 {
+    /// Returns the length of the period in days, without the days that had no events.
+    pub(crate) fn period_days(&self) -> f64 {
+        let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
+        // Do not extrapolate from less than one day of data.
+        (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0)
+    }
+
+    pub(crate) fn frauds(&self) -> u64 {
         self.all.frauds.events
     }
 
-    pub(super) fn rule(&self, name: &str) -> RuleMetrics {
+    pub(crate) fn rule(&self, name: &str) -> RuleMetrics {
         self.rules.get(name).copied().unwrap_or_default()
     }
 
     /// Adds all rules of a policy, so that those that never matched are reported too.
-    pub(super) fn include(&mut self, policy: &Policy) {
+    pub(crate) fn include(&mut self, policy: &Policy) {
         for rule in &policy.logic.rules {
             self.rules.entry(rule.name.clone()).or_default();
         }
     }
 
-    pub(super) fn result(&self) -> PolicyPerformance {
+    pub(crate) fn result(&self) -> PolicyPerformance {
         let rules =
             self.rules.iter().collect::<BTreeMap<_, _>>().into_iter().map(|(name, rule)| RulePerformance {
                 metrics: rule.hits.metrics(self.all),
@@ -214,9 +228,6 @@ impl Scorecard {
                 frauds_alone: rule.unique_catches,
             });
         let (first_us, last_us) = self.times_us.unzip();
-        let span_us = self.times_us.map_or(0, |(first_us, last_us)| last_us.saturating_sub(first_us));
-        // Do not extrapolate from less than one day of data.
-        let days = (span_us as f64 / MICROS_PER_DAY as f64).min(self.days.len() as f64).max(1.0);
         PolicyPerformance {
             from: first_us.map(iso),
             to: last_us.map(iso),
@@ -224,7 +235,7 @@ impl Scorecard {
             frauds: self.frauds(),
             fraud_money: self.all.frauds.money(),
             declined: self.declined.metrics(self.all),
-            reviews_a_day: (self.reviews as f64 / days * 10.0).round() / 10.0,
+            reviews_a_day: (self.reviews as f64 / self.period_days() * 10.0).round() / 10.0,
             rules: rules.collect(),
             missed: self.missed.to_vec(),
         }
@@ -242,14 +253,14 @@ struct Change {
 
 /// A comparison of the actual decisions with the results of other rules on the same events.
 #[derive(Default)]
-pub(super) struct Comparison {
-    pub(super) before: Scorecard,
-    pub(super) after: Scorecard,
+pub(crate) struct Comparison {
+    pub(crate) before: Scorecard,
+    pub(crate) after: Scorecard,
     changes: BTreeMap<(String, String), Change>,
 }
 
 impl Comparison {
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         sample: &Sample<'_>,
         outcome: Outcome,
@@ -268,7 +279,7 @@ impl Comparison {
         }
     }
 
-    pub(super) fn result(&self) -> RulesetComparison {
+    pub(crate) fn result(&self) -> RulesetComparison {
         let changes = self.changes.iter().map(|((from, to), change)| {
             let labels = change.by_label.iter().map(|(label, total)| LabelTotal {
                 label: label.clone(),

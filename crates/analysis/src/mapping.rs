@@ -1,0 +1,380 @@
+//! Maps the columns of a file to a policy's event, for imports and offline runs.
+
+use crate::times::{parse_time, parse_with};
+use std::borrow::Cow;
+use tollgate_procedures::parameter::Parameter;
+use tollgate_rules::{
+    Policies, Policy, decision_id,
+    formats::{
+        field_value, prepare,
+        tokens::{self, TokenKey},
+    },
+    model::{Conversion, ImportDefaults, iso},
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    suggest::{did_you_mean, nearest},
+    types::Type,
+    value::{Value, check_text_length, convert},
+};
+
+/// The pseudocolumn that generates IDs for a file without any.
+pub const ROW_ID: &str = "#row";
+
+/// A row of a file, converted to an event.
+#[derive(Debug)]
+pub struct PastEvent<'r> {
+    /// The event's values, after defaults, computed inputs and tokenization.
+    pub values: Vec<Value>,
+    pub at_us: i64,
+    pub label: Option<Cow<'r, str>>,
+    /// The time at which the label became known, if the file or the options specify it.
+    pub label_known_us: Option<i64>,
+    /// The action that was originally taken.
+    pub action: Option<&'r str>,
+}
+
+/// The source of an event field.
+#[derive(Clone, Copy, Debug)]
+enum Origin {
+    Column(usize, Conversion),
+    RowId,
+    Absent,
+}
+
+/// The meaning of each column of a file.
+#[derive(Debug)]
+pub struct ColumnMapping {
+    /// Messages about unused columns and missing optional fields.
+    pub warnings: Vec<String>,
+    headers: Vec<String>,
+    options: ImportDefaults,
+    fields: Vec<Origin>,
+    /// The event time's index among the fields, if callers send it.
+    time_field: Option<usize>,
+    /// The file's column for the event time, if the policy takes it from the clock.
+    time_column: Option<usize>,
+    label: Option<(usize, Type)>,
+    label_time: Option<usize>,
+    pub(crate) action: Option<usize>,
+}
+
+/// Returns whether any of `policies` reads a column of a table through a history.
+pub(crate) fn is_read<'p>(
+    mut policies: impl Iterator<Item = &'p Policy>,
+    catalog: &Catalog,
+    table: TableId,
+    column: usize,
+) -> bool {
+    policies.any(|policy| {
+        let mut sources = crate::histories_read(policy).filter(|(_, read)| *read == table);
+        sources.any(|(source, _)| policy.logic.program.reads_column(source, catalog.table(table), column))
+    })
+}
+
+/// A file's header while its columns are being assigned.
+struct Header<'a> {
+    names: &'a [String],
+    options: &'a ImportDefaults,
+    is_used: Vec<bool>,
+}
+
+impl Header<'_> {
+    /// Finds a column by its exact name, or else ignoring case and punctuation.
+    fn find(&mut self, name: &str) -> Result<Option<usize>, String> {
+        fn folded(name: &str) -> impl Iterator<Item = char> {
+            name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase)
+        }
+        let names = self.names;
+        let mut found = Vec::from_iter((0..names.len()).filter(|at| names[*at].trim() == name.trim()));
+        if found.is_empty() {
+            found.extend((0..names.len()).filter(|at| folded(&names[*at]).eq(folded(name))));
+        }
+        if found.len() > 1 {
+            return Err(format!("the header has {} columns named {name}; rename all but one", found.len()));
+        }
+        Ok(found.pop().inspect(|at| self.is_used[*at] = true))
+    }
+
+    /// Finds a column that an option names. An empty name means no column.
+    fn require(&mut self, name: &str) -> Result<Option<usize>, String> {
+        if name.is_empty() {
+            return Ok(None);
+        }
+        self.find(name)?.map(Some).ok_or_else(|| {
+            let hint = did_you_mean(name, self.names.iter().map(String::as_str));
+            format!("the header has no column {name:?} (it has {:.1000}){hint}", self.names.join(", "))
+        })
+    }
+
+    fn column_for(&mut self, name: &str) -> Result<Option<usize>, String> {
+        match self.options.columns.get(name) {
+            Some(header) => self.require(header),
+            None => self.find(name),
+        }
+    }
+
+    /// Finds a field by its column name, or else by its name in the policy's messages.
+    fn origin(&mut self, policy: &Policy, field: usize) -> Result<Origin, String> {
+        let name = &policy.event.fields()[field].name;
+        let mapped = self.options.columns.get(name);
+        if mapped.is_some_and(|header| header == ROW_ID) {
+            return Ok(Origin::RowId);
+        }
+        let http = policy.trigger.http.iter().map(|http| &http.inputs);
+        let inputs = http.chain(policy.trigger.kafka.iter().map(|kafka| &kafka.inputs));
+        let mut inputs = inputs.filter_map(|inputs| inputs.get(field));
+        if let Some(column) = self.column_for(name)? {
+            let input = inputs.find(|input| input.member() == *name || input.member() == self.names[column]);
+            return Ok(Origin::Column(column, input.map_or(Conversion::Value, |input| input.conversion)));
+        }
+        for input in inputs.filter(|_| mapped.is_none()) {
+            if let Some(column) = self.find(&input.member())? {
+                return Ok(Origin::Column(column, input.conversion));
+            }
+        }
+        Ok(Origin::Absent)
+    }
+
+    /// Checks the fields without a column, each with whether it is required, and returns warnings.
+    fn check(&self, missing: &[(&str, bool)]) -> Result<Vec<String>, String> {
+        let unused = self.names.iter().zip(&self.is_used).filter(|(name, used)| !**used && !name.is_empty());
+        let unused = Vec::from_iter(unused.map(|(name, _)| name.as_str()));
+        let (mut errors, mut optional, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        for &(name, is_required) in missing {
+            match nearest(name, unused.iter().copied()) {
+                _ if !is_required && self.options.columns.contains_key(name) => {}
+                Some(header) => errors.push(format!(
+                    "no column for {name}; did you mean {header:?}? Use --map '{name}={header}'{}",
+                    if is_required { String::new() } else { format!(", or --map {name}= for no column") }
+                )),
+                None if is_required => errors.push(format!("no column for {name}; use --map {name}=HEADER")),
+                None => optional.push(name),
+            }
+        }
+        if !unused.is_empty() {
+            warnings.push(format!("columns that the policy does not use: {:.1000}", unused.join(", ")));
+        }
+        if !errors.is_empty() {
+            return Err([errors, warnings].concat().join("\n"));
+        }
+        if !optional.is_empty() {
+            warnings.push(format!("no column for {}; using NULL or the default", optional.join(", ")));
+        }
+        Ok(warnings)
+    }
+}
+
+impl ColumnMapping {
+    /// Assigns the columns in `headers`. `overrides` take precedence over the policy's `[import]` section.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a column is missing, ambiguous or misspelled, or if the pack reads labels and the options do
+    /// not specify when they became known.
+    pub fn new(
+        policy: &Policy,
+        policies: &Policies,
+        catalog: &Catalog,
+        headers: &[String],
+        overrides: &ImportDefaults,
+    ) -> Result<ColumnMapping, String> {
+        let (event, mut options) = (&policy.event, policy.import.with(overrides));
+        let known = event.file_columns();
+        if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
+            let (hint, known) = (did_you_mean(name, known.iter().copied()), known.join(", "));
+            return Err(format!("cannot map {name}: the event's fields are {known}{hint}"));
+        }
+        let label_name = event.label.map(|_| event.label_columns[0].0.as_str());
+        if let Some(header) = options.label_column.clone() {
+            let name = label_name.ok_or("the policy has no labels; set `label` in its [event] section")?;
+            if !overrides.columns.contains_key(name) {
+                options.columns.insert(name.to_string(), header);
+            }
+        }
+        let mut header = Header { names: headers, options: &options, is_used: vec![false; headers.len()] };
+        let time = event.names[event.time].as_str();
+        let time_field = event.fields().iter().position(|field| field.name == time);
+        let (mut fields, mut missing) = (Vec::new(), Vec::new());
+        for (position, field) in event.fields().iter().enumerate() {
+            fields.push(header.origin(policy, position)?);
+            if matches!(fields[position], Origin::Absent) {
+                missing.push((field.name.as_str(), !field.nullable || time_field == Some(position)));
+            }
+        }
+        let time_column = if event.is_time_given { None } else { header.column_for(time)? };
+        missing.extend((!event.is_time_given && time_column.is_none()).then_some((time, true)));
+        let label = label_name.map_or(Ok(None), |name| header.column_for(name))?.zip(event.label);
+        let has_timing = overrides.label_time.is_some() || overrides.label_delay_us.is_some();
+        missing.extend(label_name.filter(|_| label.is_none()).map(|name| (name, has_timing)));
+        let label_time = header.require(label.and(options.label_time.as_deref()).unwrap_or_default())?;
+        let action = event.action_column().map_or(Ok(None), |name| header.column_for(name))?;
+        let warnings = header.check(&missing)?;
+        let readers = policies.of_pack(&policy.id.pack).flat_map(|policy| policy.with_follow_ups());
+        if label_time.is_none()
+            && options.label_delay_us.is_none()
+            && label.is_some_and(|(_, column)| is_read(readers, catalog, event.table, column))
+        {
+            return Err("the pack reads labels, so it needs the time at which each became known; use \
+                        --label-time COLUMN or --label-delay DURATION, or set label_time or label_delay in \
+                        [import]"
+                .to_string());
+        }
+        let label = label.map(|(at, column)| (at, catalog.table(event.table).columns[column].column_type));
+        let headers = headers.to_vec();
+        Ok(Self { warnings, headers, options, fields, time_field, time_column, label, label_time, action })
+    }
+
+    /// Returns the indexes of the columns from which event values are read.
+    pub fn event_columns(&self) -> Vec<usize> {
+        let column =
+            |origin: &Origin| if let Origin::Column(column, _) = origin { Some(*column) } else { None };
+        self.fields.iter().filter_map(column).chain(self.time_column).collect()
+    }
+
+    /// Converts a row. `cell` returns the text of a column, or `None` for NULL. `number` counts the rows of
+    /// the file from 1, and `buffer` is an allocation to reuse.
+    ///
+    /// # Errors
+    ///
+    /// Returns the reason for which a live call would reject the event, other than its age.
+    pub fn read<'r>(
+        &self,
+        policy: &Policy,
+        key: Option<&TokenKey>,
+        number: u64,
+        cell: impl Fn(usize) -> Option<&'r str>,
+        mut buffer: Vec<Value>,
+    ) -> Result<PastEvent<'r>, String> {
+        let event = &policy.event;
+        let invalid = |column: usize, reason: String| {
+            tokens::masked(event, format!("{}: {reason}", self.headers[column]))
+        };
+        let text_in = |column: usize| Some((column, cell(column)?.trim())).filter(|it| !it.1.is_empty());
+        let time_in = |column: Option<usize>| {
+            let time = |(column, text)| self.time(text).map_err(|reason| invalid(column, reason));
+            column.and_then(text_in).filter(|(_, text)| !is_null_marker(text)).map(time).transpose()
+        };
+        buffer.clear();
+        for (origin, field) in self.fields.iter().zip(event.fields()) {
+            if let Origin::Column(column, Conversion::Value) = *origin
+                && cell(column).and_then(|text| push_integer(text, field.column_type, &mut buffer)).is_some()
+            {
+                continue;
+            }
+            buffer.push(match *origin {
+                Origin::Column(column, conversion) => {
+                    self.value(cell(column), conversion, field).map_err(|reason| invalid(column, reason))?
+                }
+                Origin::RowId => self.row_id(number, &cell, policy),
+                Origin::Absent => Value::Null,
+            });
+        }
+        // A missing time takes the value of the clock, so the clock is set to a time that no event has.
+        const NO_TIME_US: i64 = -1;
+        let now_us = match self.time_field.map(|field| &buffer[field]) {
+            Some(Value::Timestamp(at_us)) => *at_us,
+            _ => time_in(self.time_column)?.unwrap_or(NO_TIME_US),
+        };
+        let (values, at_us) =
+            prepare::values(event, key, buffer, now_us).map_err(|error| error.to_string())?;
+        if at_us == NO_TIME_US {
+            return Err(format!("{}: the event time is missing", event.names[event.time]));
+        }
+        let (mut label, mut label_known_us) = (None, None);
+        if let Some((column, label_type)) = self.label
+            && let Some((_, text)) = text_in(column)
+        {
+            label = Some(label_text(text, label_type).map_err(|reason| invalid(column, reason))?);
+            label_known_us = time_in(self.label_time)?.or(self.options.label_delay_us.map(|it| at_us + it));
+        }
+        if let Some(known_us) = label_known_us.filter(|known_us| *known_us < at_us) {
+            return Err(format!("the label time {} is before the event time {}", iso(known_us), iso(at_us)));
+        }
+        let action = self.action.and_then(text_in).map(|(_, text)| text);
+        Ok(PastEvent { values, at_us, label, label_known_us, action })
+    }
+
+    /// Derives an ID from a row's number and fields. Labels are left out because they can change. With
+    /// tokens, only timestamps are used, because a card number could be recovered from an unkeyed hash.
+    fn row_id<'r>(&self, number: u64, cell: impl Fn(usize) -> Option<&'r str>, policy: &Policy) -> Value {
+        let columns = self.fields.iter().zip(policy.event.fields()).filter_map(|(origin, field)| {
+            let Origin::Column(column, _) = origin else { return None };
+            (!policy.has_tokens() || field.column_type == Type::Timestamp).then_some(*column)
+        });
+        let cells = columns.chain(self.time_column).map(|column| cell(column).unwrap_or_default());
+        let hash = decision_id(&number.to_string(), &Vec::from_iter(cells).join("\0"));
+        Value::BigInt((u128::from_be_bytes(hash) >> 65) as i64)
+    }
+
+    #[inline]
+    fn value(&self, text: Option<&str>, conversion: Conversion, field: &Parameter) -> Result<Value, String> {
+        match (text, conversion) {
+            (None, Conversion::Value) => Ok(Value::Null),
+            (Some(text), Conversion::Value)
+                if is_null_marker(text) && !matches!(field.column_type, Type::Varchar { .. }) =>
+            {
+                Ok(Value::Null)
+            }
+            (Some(text), Conversion::Value) if field.column_type == Type::Timestamp => {
+                self.time(text).map(Value::Timestamp)
+            }
+            (Some(text), Conversion::Value) => parse(text, field.column_type),
+            (Some(time), Conversion::Seconds | Conversion::Milliseconds) => {
+                field_value(conversion, field, text).or_else(|_| self.time(time).map(Value::Timestamp))
+            }
+            _ => field_value(conversion, field, text),
+        }
+    }
+
+    fn time(&self, text: &str) -> Result<i64, String> {
+        let formatted = self.options.time_format.as_ref().and_then(|format| parse_with(format, text));
+        formatted.or_else(|| parse_time(text)).ok_or_else(|| {
+            format!(
+                "invalid timestamp '{text:.40}'; use ISO 8601, or specify a format such as --time-format \
+                 '%m/%d/%Y %H:%M'"
+            )
+        })
+    }
+}
+
+/// Returns whether `text` is a common spelling of NULL. In a string column, it is an ordinary value.
+#[inline]
+pub fn is_null_marker(text: &str) -> bool {
+    matches!(text, "NA" | "N/A" | "n/a" | "#N/A" | "NULL" | "null" | "None" | "NaN" | "nan" | "NaT")
+}
+
+/// Appends a plain integer, which is the most common value. Returns `None` for anything else.
+#[inline(always)]
+fn push_integer(text: &str, column_type: Type, values: &mut Vec<Value>) -> Option<()> {
+    match column_type {
+        Type::Integer => values.push(Value::Integer(text.parse().ok()?)),
+        Type::BigInt => values.push(Value::BigInt(text.parse().ok()?)),
+        _ => return None,
+    }
+    Some(())
+}
+
+#[inline]
+fn parse(text: &str, column_type: Type) -> Result<Value, String> {
+    let value = match column_type.physical().is_integer() {
+        // pandas writes 5.0 in an integer column that has missing values.
+        true => text.strip_suffix(".0").unwrap_or(text).parse().map_or_else(|_| text.into(), Value::BigInt),
+        false => text.into(),
+    };
+    convert(&value, column_type).map_err(|error| error.to_string())
+}
+
+/// Validates a label and returns its canonical text.
+fn label_text(text: &str, label_type: Type) -> Result<Cow<'_, str>, String> {
+    match (label_type, text.as_bytes()) {
+        (Type::Varchar { max, in_bytes }, _) => {
+            check_text_length(text, max, in_bytes).map(|()| text.into()).map_err(|error| error.to_string())
+        }
+        (Type::Boolean, _) => {
+            Ok(if parse(text, label_type)? == Value::from(true) { "true" } else { "false" }.into())
+        }
+        (_, [b'0'..=b'9']) if label_type.is_integer() => Ok(text.into()),
+        _ => Ok(parse(text, label_type)?.to_string().into()),
+    }
+}

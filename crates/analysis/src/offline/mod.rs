@@ -1,0 +1,287 @@
+//! Backtests and training sets from files of events, without a server.
+//!
+//! Events are evaluated in time order by the production evaluator, with the clock set to each event's time.
+//! In general, each decision is written to a private store (`state`). If no rule could notice those writes,
+//! the histories are built up front instead (`histories`), which is much faster.
+
+mod histories;
+mod log;
+mod state;
+mod warnings;
+
+pub use log::{EventLog, Location, Rejection};
+
+use crate::{
+    Period, Progress, RankingOptions,
+    backtest::{Backtest, Measurements, Replayed},
+    import::evaluation_of,
+    results::BacktestResult,
+    training::{RowSink, TrainingSet},
+};
+use histories::{History, PrebuiltInputs};
+use log::{Entry, NEVER_US};
+use state::State;
+use std::{
+    borrow::Cow,
+    mem::{replace, take},
+    ops::Range,
+    sync::{Arc, OnceLock},
+};
+use tollgate_cel::{Observations, budget};
+use tollgate_procedures::abort::Abort;
+use tollgate_rules::{
+    Policies, Policy,
+    model::{iso, text_of},
+    runtime::{
+        buffers::Buffers,
+        evaluation::evaluate,
+        inputs::{StoreInputs, Stores},
+        stored_decision::{DecisionExtras, IdentifiedDecision, StoredDecision},
+    },
+};
+use tollgate_schema::{catalog::Catalog, value::Value};
+use tollgate_storage::Store;
+
+/// The events of a pack, ready for evaluation.
+pub struct OfflineRun<'p> {
+    log: EventLog<'p>,
+    policies: &'p Policies,
+    catalog: &'p Arc<Catalog>,
+    /// The indexes of the events in the period. Earlier events serve as history.
+    selected: Range<usize>,
+    /// The number of duplicate events that were removed.
+    retries: usize,
+    /// The prebuilt histories, or `None` if the run needs a store.
+    histories: Option<Vec<History>>,
+}
+
+/// A function that calls a task with each number below a count, possibly on several threads.
+pub type ForEach<'f> = &'f dyn Fn(usize, &(dyn Fn(usize) + Sync));
+
+impl<'p> OfflineRun<'p> {
+    /// Sorts and indexes the events. Those that conflict with an earlier one are added to `rejected`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no event is in `period`.
+    pub fn new(
+        mut log: EventLog<'p>,
+        policies: &'p Policies,
+        catalog: &'p Arc<Catalog>,
+        period: &Period,
+        for_each: ForEach<'_>,
+        rejected: &mut Vec<Rejection>,
+    ) -> Result<OfflineRun<'p>, Abort> {
+        let retries = log.sort(rejected);
+        let Some((first, last)) = log.entries.first().zip(log.entries.last()) else {
+            return Err(Abort::user("there are no events to evaluate: the input has no valid rows"));
+        };
+        let position = |at_us: i64| log.entries.partition_point(|entry| entry.at_us < at_us);
+        let selected = position(period.start)..position(period.end);
+        if selected.is_empty() {
+            let [first, last] = [first.at_us, last.at_us].map(iso);
+            return Err(Abort::user(format!(
+                "there are no events in the period; the input has events from {first} to {last}"
+            )));
+        }
+        log.entries.truncate(selected.end);
+        let mut run = OfflineRun { log, policies, catalog, selected, retries, histories: None };
+        run.histories = run.prebuild(for_each);
+        Ok(run)
+    }
+
+    /// Returns the policies that run, including their delayed rules.
+    fn readers(&self) -> impl Iterator<Item = &Policy> {
+        self.log.policies.iter().flat_map(|policy| policy.with_follow_ups())
+    }
+
+    /// Returns the TTL of a policy's events, if it is short enough to affect any rule.
+    fn visible_ttl_us(&self, Policy { event, .. }: &Policy) -> Option<i64> {
+        let ttl_us =
+            event.ttl.as_ref().filter(|ttl| Some(ttl.column) == event.column_of(event.time))?.period_us;
+        let span_us = self.log.entries.last()?.at_us - self.log.entries.first()?.at_us;
+        let is_visible = |reader: &Policy| {
+            let mut own = crate::histories_read(reader).filter(|(_, table)| *table == event.table);
+            own.any(|(it, _)| reader.logic.program.history_use(it).reach_us.is_none_or(|it| it > ttl_us))
+        };
+        (span_us >= ttl_us && self.readers().any(is_visible)).then_some(ttl_us)
+    }
+
+    fn prebuild(&self, for_each: ForEach<'_>) -> Option<Vec<History>> {
+        let [policy @ Policy { event, logic, .. }] = self.log.policies[..] else { return None };
+        let table = self.catalog.table(event.table);
+        // Removing duplicates has enforced the keys that include the ID and the first entity.
+        let identity = [event.id.and_then(|id| event.column_of(id)), table.partition_column];
+        let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.columns);
+        let mut keys = keys.chain(table.indexes.iter().filter(|it| it.unique).map(|it| &it.columns));
+        if !keys.all(|key| identity.iter().all(|column| column.is_some_and(|it| key.contains(&it))))
+            || table.expression_indexes.iter().any(|index| index.unique.is_some())
+            || logic.program.reads_state() && self.readers().any(|policy| policy.logic.has_side_effects())
+            || self.visible_ttl_us(policy).is_some()
+        {
+            return None;
+        }
+        let own = crate::histories_read(policy).filter(|(_, id)| *id == event.table);
+        let built = Vec::from_iter(own.map(|(source, _)| (source, OnceLock::new())));
+        for_each(built.len(), &|at| _ = built[at].1.set(History::new(&self.log, table, built[at].0)));
+        built.into_iter().map(|(_, history)| history.into_inner().flatten()).collect()
+    }
+
+    /// Returns the event at `index` as a decision with its original action, if any.
+    fn decision(&self, index: usize, mut values: Vec<Value>) -> IdentifiedDecision<'_> {
+        let entry = &self.log.entries[index];
+        let policy @ Policy { id, event, .. } = self.log.policy(entry);
+        self.log.read(entry, &mut values);
+        let original = self.log.actions.get(entry.action);
+        let evaluation = evaluation_of(policy, original.unwrap_or_default().into());
+        let own_id = event.id.and_then(|id| Some(event.decision_id(&text_of(&values[id])?)));
+        let decision = StoredDecision {
+            policy: Cow::from(&id.name),
+            pack: Cow::from(&id.pack),
+            ruleset: id.ruleset,
+            decided_us: entry.at_us,
+            at_us: entry.at_us,
+            event: values,
+            columns: Cow::from(&event.columns),
+            observations: Cow::default(),
+            evaluation,
+            extras: DecisionExtras::default(),
+        };
+        IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
+    }
+
+    #[inline]
+    fn inputs<'a>(&'a self, store: &'a Store, index: usize, event: &'a [Value]) -> PrebuiltInputs<'a> {
+        let (entry, histories) = (&self.log.entries[index], self.histories.as_deref().unwrap_or_default());
+        histories.iter().for_each(|history| history.prefetch(index + 1));
+        let stores = Stores::without_transaction(store, &[], entry.at_us);
+        let store = StoreInputs::new(&self.log.policy(entry).sources, stores, event);
+        PrebuiltInputs { store, histories, index, at_us: entry.at_us }
+    }
+
+    /// Evaluates the rules, and calls `visit` for each event in the period.
+    fn replay(
+        &self,
+        progress: &mut dyn Progress,
+        rejected: &mut Vec<Rejection>,
+        visit: &mut dyn FnMut(&Entry, &Replayed<'_>) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
+        let (mut state, mut buffers, mut values) = (State::new(self)?, Buffers::default(), Vec::new());
+        let (is_prebuilt, mut visited) = (self.histories.is_some(), 0);
+        let first = if is_prebuilt { self.selected.start } else { 0 };
+        progress.begin("evaluating", Some((self.selected.end - first) as u64));
+        for (index, entry) in self.log.entries.iter().enumerate().skip(first) {
+            progress.step()?;
+            state.advance(entry.at_us)?;
+            let (policy, mut decided) = (self.log.policy(entry), self.decision(index, values));
+            let (logic, event, at_us) = (&policy.logic, &decided.decision.event, entry.at_us);
+            let (evaluation, hits) = match self.inputs(&state.store, index, event) {
+                inputs if is_prebuilt => evaluate(logic, event, at_us, &inputs, |_| false, &mut buffers),
+                inputs => evaluate(logic, event, at_us, &inputs.store, |_| false, &mut buffers),
+            }
+            .map_err(|error| failure(entry, error))?;
+            let observations = &buffers.observations;
+            let original = replace(&mut decided.decision.evaluation, evaluation);
+            let written = logic.computed_values(event, at_us, observations).and_then(|computed| {
+                decided.decision.extras.computed = computed;
+                if is_prebuilt { Ok(()) } else { state.write(index, &decided, &hits.counted) }
+            });
+            let evaluation = &replace(&mut decided.decision.evaluation, original);
+            match written {
+                Err(Abort::Write(error)) => rejected.push((entry.location, error.message(self.catalog))),
+                Err(error) => rejected.push((entry.location, error.to_string())),
+                Ok(()) if index >= self.selected.start => {
+                    let (id, decision) = (&decided.id, &decided.decision);
+                    let label = self.log.labels.get(entry.label);
+                    visit(entry, &Replayed { policy, id, decision, label, evaluation, observations })?;
+                    visited += 1_u64;
+                }
+                Ok(()) => {}
+            }
+            values = take(&mut decided.decision.event);
+        }
+        if visited == 0 { Err(Abort::user("all events in the period were rejected")) } else { Ok(()) }
+    }
+
+    /// Runs a backtest. Events that violate a constraint are added to `rejected`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an event exceeds the evaluation budget, or if `progress` cancels the run.
+    pub fn backtest(
+        &self,
+        ranking: RankingOptions,
+        progress: &mut dyn Progress,
+        rejected: &mut Vec<Rejection>,
+    ) -> Result<BacktestResult, Abort> {
+        let (pack, period) = (&self.log.policies[0].id.pack, i64::MIN..i64::MAX);
+        let backtest =
+            Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
+        backtest.ranking.check(&self.log.policies)?;
+        let mut tallies =
+            Vec::from_iter(self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking)));
+        self.replay(progress, rejected, &mut |entry, event| {
+            tallies[entry.policy as usize].record(event);
+            Ok(())
+        })?;
+        let mut result = backtest.result(tallies, progress);
+        result.warnings.extend(self.warnings());
+        Ok(result)
+    }
+
+    /// Splits the period into parts of up to `events` events for [`OfflineRun::export_part`]. Returns `None`
+    /// if each event depends on the decisions before it.
+    pub fn independent_parts(&self, set: &TrainingSet<'_>, events: usize) -> Option<Vec<Range<usize>>> {
+        self.histories.as_ref().filter(|_| std::ptr::eq(set.policy, self.log.policies[0]))?;
+        let starts = self.selected.clone().step_by(events);
+        Some(starts.map(|start| start..self.selected.end.min(start + events)).collect())
+    }
+
+    /// Produces the rows of one of the [`OfflineRun::independent_parts`], without evaluating any rule.
+    pub fn export_part(
+        &self,
+        set: &TrainingSet<'_>,
+        part: Range<usize>,
+        sink: RowSink<'_>,
+    ) -> Result<(), Abort> {
+        let (state, program) = (State::new(self)?, &set.policy.logic.program);
+        let (mut event, mut row, mut observations) = (Vec::new(), Vec::new(), Observations::default());
+        for index in part {
+            let entry = &self.log.entries[index];
+            self.log.read(entry, &mut event);
+            let inputs = self.inputs(&state.store, index, &event);
+            let observe = || program.observe_into(&mut observations, &event, entry.at_us, &inputs);
+            budget::limit(budget::EVENT_STEPS, observe).map_err(|error| failure(entry, error))?;
+            set.fill(&mut row, &event, entry.at_us, &observations, self.label(entry))?;
+            sink(&row)?;
+        }
+        Ok(())
+    }
+
+    /// Produces all rows of a training set in time order. Fails like [`OfflineRun::backtest`].
+    pub fn export(
+        &self,
+        set: &TrainingSet<'_>,
+        progress: &mut dyn Progress,
+        rejected: &mut Vec<Rejection>,
+        sink: RowSink<'_>,
+    ) -> Result<(), Abort> {
+        let mut row = Vec::new();
+        self.replay(progress, rejected, &mut |entry, event| {
+            if !std::ptr::eq(event.policy, set.policy) {
+                return Ok(());
+            }
+            set.fill(&mut row, &event.decision.event, entry.at_us, event.observations, self.label(entry))?;
+            sink(&row)
+        })?;
+        if row.is_empty() { Err(set.no_events()) } else { Ok(()) }
+    }
+
+    fn label(&self, entry: &Entry) -> Option<(&str, Option<i64>)> {
+        Some((self.log.labels.get(entry.label)?, Some(entry.known_us).filter(|it| *it != NEVER_US)))
+    }
+}
+
+fn failure(entry: &Entry, error: impl std::fmt::Display) -> Abort {
+    Abort::user(format!("cannot evaluate the event on line {}: {error}", entry.location.line))
+}

@@ -1,0 +1,109 @@
+//! Reports the ways in which an offline run can differ from a server.
+
+use super::{OfflineRun, log::NEVER_US};
+use crate::mapping::is_read;
+use rustc_hash::FxHashSet;
+use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::{Policy, compile::past_action};
+
+impl OfflineRun<'_> {
+    /// Returns a message for everything that the run cannot reproduce, and for likely mistakes in the input.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        if self.retries > 0 {
+            found.push(format!("duplicate rows, which count once like a retried call: {}", self.retries));
+        }
+        for policy in self.policies.of_pack(&self.log.policies[0].id.pack) {
+            let name = &policy.id.name;
+            if self.log.policies.iter().any(|known| known.id.name == *name) {
+                let own = [self.missing_data(policy), self.input_problems(policy)].concat();
+                found.extend(own.iter().map(|message| format!("{name}: {message}")));
+            } else if policy.with_follow_ups().any(|policy| policy.logic.has_side_effects()) {
+                let reason = if policy.stores_decisions() { "has no events" } else { "is scheduled" };
+                found.push(format!("{name} {reason} and does not run, so its side effects are missing"));
+            }
+        }
+        found
+    }
+
+    fn missing_data(&self, policy: &Policy) -> Vec<String> {
+        let (Policy { event, sources, logic, .. }, mut found) = (policy, Vec::new());
+        if !sources.lists.is_empty() {
+            let names = Vec::from_iter(sources.lists.iter().map(|list| list.name.as_str())).join(", ");
+            found.push(format!("lists have only their `first` entries and those that rules add: {names}"));
+        }
+        for (number, entity) in sources.entities.iter().enumerate() {
+            if let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) {
+                let (table, name) = (&self.catalog.table(table).name, &entity.name);
+                found.push(format!("table {table} starts empty, so each {name} has the column defaults"));
+            }
+            for (history, path) in entity.histories.iter().enumerate() {
+                let name = format!("{}.{}", entity.name, entity.history_names[history]);
+                if !logic.program.reads_history(number, history) {
+                    continue;
+                }
+                if self.log.policies.iter().all(|writer| writer.event.table != path.table) {
+                    found.push(format!("{name} is empty because no event file fills its table"));
+                } else if path.is_scattered
+                    && logic.program.history_use((number, history)).depends_on_order
+                    && self.has_ties(policy, entity.value)
+                {
+                    found.push(format!(
+                        "{name} has events with equal timestamps, whose order on a server depends on its \
+                         partitions"
+                    ));
+                }
+            }
+        }
+        for (name, column) in event.label_columns.iter().filter(|(_, column)| event.label != Some(*column)) {
+            if is_read(self.readers(), self.catalog, event.table, *column) {
+                found.push(format!("column {name} is set after the decision and keeps its default here"));
+            }
+        }
+        if event.ttl.as_ref().is_some_and(|ttl| Some(ttl.column) != event.column_of(event.time)) {
+            found.push("rows do not expire because the TTL does not count from the event time".to_string());
+        }
+        if policy.has_follow_ups() {
+            let names = policy.delayed_rule_names().join(", ");
+            found.push(format!("delayed rules apply their side effects but are not measured: {names}"));
+        }
+        if policy.has_tokens() {
+            found.push("tokens use a temporary key, so they and their hashes differ from a server's".into());
+        }
+        found
+    }
+
+    /// Returns whether two events have the same timestamp and the same value at index `key`.
+    fn has_ties(&self, policy: &Policy, key: usize) -> bool {
+        let ties = self.log.entries.chunk_by(|one, other| one.at_us == other.at_us);
+        ties.filter(|ties| ties.len() > 1).any(|ties| {
+            let mut keys = FxHashSet::default();
+            let mut own = ties.iter().filter(|entry| std::ptr::eq(self.log.policy(entry), policy));
+            own.any(|entry| !keys.insert(self.log.encoded(entry, key)))
+        })
+    }
+
+    fn input_problems(&self, policy: &Policy) -> Vec<String> {
+        let (log, event, mut found) = (&self.log, &policy.event, Vec::new());
+        let own = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
+        let labeled = || own().filter(|entry| entry.label != 0);
+        if !labeled().any(|entry| event.is_fraud(log.labels.get(entry.label))) && labeled().next().is_some() {
+            found.push(format!(
+                "no label counts as fraud: the labels are {:.200}, but `fraud` in [event] lists {}",
+                log.labels.texts.join(", "),
+                event.fraud.join(", ")
+            ));
+        }
+        if event.label.is_some_and(|label| is_read(self.readers(), self.catalog, event.table, label))
+            && let count @ 1.. = labeled().filter(|entry| entry.known_us == NEVER_US).count()
+        {
+            found.push(format!("labels without a time, which rules never see: {count}; add --label-delay"));
+        }
+        let actions = log.actions.texts.iter().map(String::as_str);
+        let unknown = Vec::from_iter(actions.filter(|it| past_action(&policy.logic, it).1 == Outcome::None));
+        if !unknown.is_empty() {
+            found.push(format!("the baseline omits actions of unknown meaning: {:.200}", unknown.join(", ")));
+        }
+        found
+    }
+}

@@ -1,0 +1,334 @@
+//! Ranking metrics, which measure how well a score separates fraud from other events at any threshold.
+//!
+//! Average precision and ROC AUC follow scikit-learn's `average_precision_score` and `roc_auc_score`. Entity
+//! precision follows the "card precision top-k" of the Fraud Detection Handbook (Le Borgne et al., chapter
+//! 4). No result depends on the order in which events are added.
+
+use crate::{Progress, chronology::paced};
+use rustc_hash::FxHashSet;
+use serde::Serialize;
+use std::cmp::Reverse;
+use tollgate_rules::model::iso;
+use tollgate_schema::timestamp::MICROS_PER_DAY;
+use utoipa::ToSchema;
+
+/// The fractions of all events that the rows of the threshold table flag.
+const FLAGGED_FRACTIONS: [f64; 10] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5];
+
+/// The minimum distance between the reported points of a curve.
+const CURVE_STEP: f64 = 0.01;
+
+/// The ranking performance of one score. Events without a fraud label count as genuine.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ScorePerformance {
+    /// A model's name, `decision.score`, or `decision.outcome` for a policy that has neither. Outcomes rank
+    /// from 0 (accept) to 3 (block).
+    pub score: String,
+    pub events: u64,
+    pub frauds: u64,
+    /// The number of events without a score, which are ranked last.
+    pub unscored: u64,
+    /// The area under the precision-recall curve, or null if no event is fraud.
+    pub average_precision: Option<f64>,
+    /// The area under the ROC curve, or null unless there are both fraudulent and genuine events.
+    pub roc_auc: Option<f64>,
+    /// The number of top-ranked events or entities per day that precision at k considers.
+    pub k: usize,
+    /// The mean of the daily values.
+    pub precision_at_k: f64,
+    /// The mean of the daily values.
+    pub entity_precision_at_k: f64,
+    pub days: Vec<DailyPrecision>,
+    /// The effect of flagging the events at or above selected scores, highest score first.
+    pub thresholds: Vec<ThresholdMetrics>,
+    /// Points of the precision-recall and ROC curves, highest score first.
+    pub curve: Vec<CurvePoint>,
+}
+
+/// The precision at k of one day in UTC.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct DailyPrecision {
+    /// The date, such as `2026-03-02`.
+    pub day: String,
+    /// The fraction of the k highest-scoring events that are fraud. Tied events share the last places.
+    pub precision_at_k: f64,
+    /// The fraction of the k highest-scoring entities that had fraud on this day. Entities that were caught
+    /// this way on an earlier day are skipped.
+    pub entity_precision_at_k: f64,
+}
+
+/// The effect of flagging every event whose score is at least `threshold`.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ThresholdMetrics {
+    pub threshold: f64,
+    pub flagged: u64,
+    /// The review load: flagged events per day that has events.
+    pub flagged_per_day: f64,
+    /// The number of flagged events that are fraud.
+    pub frauds: u64,
+    pub precision: f64,
+    /// The fraction of fraudulent events that are flagged, or null if there are none.
+    pub recall: Option<f64>,
+    /// The amount of the flagged fraud.
+    pub fraud_money: f64,
+    /// The amount of the fraud that is not flagged.
+    pub missed_money: f64,
+    /// The amount of the flagged genuine events.
+    pub genuine_money: f64,
+}
+
+/// A point on the precision-recall and ROC curves.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct CurvePoint {
+    pub precision: f64,
+    pub recall: f64,
+    pub false_positive_rate: f64,
+}
+
+/// An event with one of its scores.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ScoredEvent {
+    /// The score, or [`UNSCORED`].
+    pub(crate) score: f64,
+    pub(crate) money: f64,
+    /// A hash of the key of the policy's first entity.
+    pub(crate) entity: u64,
+    /// Days since the Unix epoch.
+    pub(crate) day: i32,
+    pub(crate) is_fraud: bool,
+}
+
+pub(crate) const UNSCORED: f64 = f64::NEG_INFINITY;
+
+impl ScoredEvent {
+    /// Returns a key that sorts by descending score. The other fields make the order deterministic.
+    fn rank(&self) -> (Reverse<i64>, u64, u64) {
+        // Adding zero turns -0.0 into 0.0. The bit manipulation is that of `f64::total_cmp`.
+        let bits = (self.score + 0.0).to_bits().cast_signed();
+        (Reverse(if bits < 0 { bits ^ i64::MAX } else { bits }), self.entity, self.money.to_bits())
+    }
+}
+
+/// The totals of all events at or above a score.
+#[derive(Clone, Copy, Default)]
+struct Cutoff {
+    score: f64,
+    frauds: u64,
+    genuine: u64,
+    fraud_money: f64,
+    genuine_money: f64,
+}
+
+impl Cutoff {
+    fn flagged(&self) -> u64 {
+        self.frauds + self.genuine
+    }
+
+    fn precision(&self) -> f64 {
+        self.frauds as f64 / self.flagged() as f64
+    }
+}
+
+/// Returns the totals above, and at or above, each distinct score of the sorted events.
+fn cutoffs(events: &[ScoredEvent]) -> impl Iterator<Item = (Cutoff, Cutoff)> {
+    events.chunk_by(|a, b| a.score == b.score).scan(Cutoff::default(), |total, tied| {
+        let above = *total;
+        total.score = tied[0].score;
+        for event in tied {
+            let (count, money) = match event.is_fraud {
+                true => (&mut total.frauds, &mut total.fraud_money),
+                false => (&mut total.genuine, &mut total.genuine_money),
+            };
+            *count += 1;
+            *money += event.money;
+        }
+        Some((above, *total))
+    })
+}
+
+fn round(number: f64) -> f64 {
+    (number * 1e4).round() / 1e4
+}
+
+fn ratio(part: f64, whole: f64) -> Option<f64> {
+    (whole > 0.0).then(|| round(part / whole))
+}
+
+/// Computes the metrics of one score.
+pub(crate) fn measure(
+    score: String,
+    mut events: Vec<ScoredEvent>,
+    k: usize,
+    period_days: f64,
+    progress: &mut dyn Progress,
+) -> ScorePerformance {
+    events.sort_unstable_by(paced(progress, |event: &ScoredEvent| (event.day, event.rank())));
+    let days = daily_precision(&events, k);
+    let mean = |value: fn(&DailyPrecision) -> f64| {
+        ratio(days.iter().map(value).sum(), days.len() as f64).unwrap_or_default()
+    };
+    events.sort_unstable_by(paced(progress, ScoredEvent::rank));
+    let (mut all, mut precision_sum, mut ordered_pairs) = (Cutoff::default(), 0.0, 0.0);
+    for (above, cutoff) in cutoffs(&events) {
+        precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
+        ordered_pairs +=
+            (cutoff.genuine - above.genuine) as f64 * (cutoff.frauds + above.frauds) as f64 / 2.0;
+        all = cutoff;
+    }
+    ScorePerformance {
+        score,
+        events: all.flagged(),
+        frauds: all.frauds,
+        unscored: events.iter().rev().take_while(|event| event.score == UNSCORED).count() as u64,
+        average_precision: ratio(precision_sum, all.frauds as f64),
+        roc_auc: ratio(ordered_pairs, all.frauds as f64 * all.genuine as f64),
+        k,
+        precision_at_k: mean(|day| day.precision_at_k),
+        entity_precision_at_k: mean(|day| day.entity_precision_at_k),
+        thresholds: thresholds(&events, &all, period_days.min(days.len() as f64)),
+        curve: curve(&events, &all),
+        days,
+    }
+}
+
+/// Computes precision at k from events that are sorted by day and rank.
+fn daily_precision(events: &[ScoredEvent], k: usize) -> Vec<DailyPrecision> {
+    let mut caught = FxHashSet::default();
+    let measure_day = |events: &[ScoredEvent]| {
+        let places = k.min(events.len()) as u64;
+        let frauds =
+            cutoffs(events).find(|(_, last)| last.flagged() >= places).map_or(0.0, |(above, last)| {
+                let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
+                above.frauds as f64 + share * (last.frauds - above.frauds) as f64
+            });
+        let mut top = FxHashSet::default();
+        for event in events.iter().filter(|event| !caught.contains(&event.entity)) {
+            if top.len() == k {
+                break;
+            }
+            top.insert(event.entity);
+        }
+        let known = caught.len();
+        let hits = events.iter().filter(|event| event.is_fraud && top.contains(&event.entity));
+        caught.extend(hits.map(|event| event.entity));
+        DailyPrecision {
+            day: format!("{:.10}", iso(i64::from(events[0].day) * MICROS_PER_DAY)),
+            precision_at_k: ratio(frauds, places as f64).unwrap_or_default(),
+            entity_precision_at_k: ratio((caught.len() - known) as f64, top.len() as f64).unwrap_or_default(),
+        }
+    };
+    events.chunk_by(|a, b| a.day == b.day).map(measure_day).collect()
+}
+
+fn thresholds(events: &[ScoredEvent], all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
+    let has_few_scores = cutoffs(events).nth(FLAGGED_FRACTIONS.len()).is_none();
+    let targets = FLAGGED_FRACTIONS.map(|fraction| (fraction * all.flagged() as f64) as u64);
+    let is_selected = |(above, cutoff): &(Cutoff, Cutoff)| {
+        let is_reached = |target| (above.flagged()..cutoff.flagged()).contains(target);
+        cutoff.score != UNSCORED && (has_few_scores || targets.iter().any(is_reached))
+    };
+    let rows = cutoffs(events).filter(is_selected).map(|(_, cutoff)| ThresholdMetrics {
+        threshold: cutoff.score,
+        flagged: cutoff.flagged(),
+        flagged_per_day: (cutoff.flagged() as f64 / days * 10.0).round() / 10.0,
+        frauds: cutoff.frauds,
+        precision: round(cutoff.precision()),
+        recall: ratio(cutoff.frauds as f64, all.frauds as f64),
+        fraud_money: round(cutoff.fraud_money),
+        missed_money: round(all.fraud_money - cutoff.fraud_money),
+        genuine_money: round(cutoff.genuine_money),
+    });
+    rows.collect()
+}
+
+fn curve(events: &[ScoredEvent], all: &Cutoff) -> Vec<CurvePoint> {
+    let mut points: Vec<CurvePoint> = Vec::new();
+    for (_, cutoff) in cutoffs(events) {
+        let recall = ratio(cutoff.frauds as f64, all.frauds as f64);
+        let Some((recall, false_positive_rate)) =
+            recall.zip(ratio(cutoff.genuine as f64, all.genuine as f64))
+        else {
+            break;
+        };
+        let precision = round(cutoff.precision());
+        let is_distant = |last: &CurvePoint| {
+            let progress = recall - last.recall + false_positive_rate - last.false_positive_rate;
+            progress + (precision - last.precision).abs() >= CURVE_STEP
+        };
+        if points.last().is_none_or(is_distant) || cutoff.flagged() == all.flagged() {
+            points.push(CurvePoint { precision, recall, false_positive_rate });
+        }
+    }
+    points
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use tollgate_procedures::abort::Abort;
+
+    struct NoProgress;
+
+    impl Progress for NoProgress {
+        fn begin(&mut self, _: &'static str, _: Option<u64>) {}
+
+        fn advance(&mut self, _: u64) -> Result<(), Abort> {
+            Ok(())
+        }
+    }
+
+    /// Measures `(day, entity, score, is_fraud)` tuples, each with an amount of 10.
+    fn run(events: &[(i32, u64, f64, bool)], k: usize) -> ScorePerformance {
+        let event =
+            |&(day, entity, score, is_fraud)| ScoredEvent { score, money: 10.0, entity, day, is_fraud };
+        measure(String::new(), events.iter().map(event).collect(), k, 3.0, &mut NoProgress)
+    }
+
+    #[test]
+    fn unscored_events_rank_last_and_have_no_threshold() {
+        let result = run(&[(0, 1, UNSCORED, true), (0, 2, -5.0, false), (1, 3, 0.5, true)], 1);
+        assert_eq!((result.unscored, result.roc_auc), (1, Some(0.5)));
+        let [_, last] = &result.thresholds[..] else { panic!("{result:?}") };
+        assert_eq!((last.threshold, last.flagged_per_day, last.recall), (-5.0, 1.0, Some(0.5)));
+        assert_eq!([last.fraud_money, last.missed_money, last.genuine_money], [10.0; 3]);
+    }
+
+    #[test]
+    fn tied_events_share_the_last_places() {
+        let result = run(&[(0, 1, 9.0, true), (0, 2, 1.0, true), (0, 3, 1.0, false)], 2);
+        assert_eq!(result.precision_at_k, 0.75);
+    }
+
+    #[test]
+    fn an_entity_is_caught_only_once() {
+        let result = run(&[(0, 1, 9.0, false), (0, 1, 1.0, true), (1, 1, 9.0, true), (1, 2, 5.0, false)], 1);
+        let days = result.days.iter().map(|day| (&*day.day, day.precision_at_k, day.entity_precision_at_k));
+        assert_eq!(Vec::from_iter(days), [("1970-01-01", 0.0, 1.0), ("1970-01-02", 1.0, 0.0)]);
+    }
+
+    proptest! {
+        #[test]
+        fn areas_match_their_definitions(
+            mut events in prop::collection::vec(
+                (0..3, 0..9_u64, (-9..9_i32).prop_map(f64::from), any::<bool>()),
+                1..40,
+            )
+        ) {
+            let scores = |is_fraud| Vec::from_iter(events.iter().filter(|e| e.3 == is_fraud).map(|e| e.2));
+            let (frauds, genuine) = (scores(true), scores(false));
+            let at_least = |scores: &[f64], cut: f64| scores.iter().filter(|s| **s >= cut).count() as f64;
+            let precision = |s: &f64| at_least(&frauds, *s) / (at_least(&frauds, *s) + at_least(&genuine, *s));
+            let wins = |s: &f64| (at_least(&frauds, *s) + at_least(&frauds, s + 1.0)) / 2.0;
+            let result = run(&events, 3);
+            for (found, sum, count) in [
+                (result.average_precision, frauds.iter().map(precision).sum::<f64>(), frauds.len()),
+                (result.roc_auc, genuine.iter().map(wins).sum(), frauds.len() * genuine.len()),
+            ] {
+                prop_assert!(found.map_or(count == 0, |found| (found - sum / count as f64).abs() < 1e-4));
+            }
+            events.reverse();
+            prop_assert_eq!(format!("{result:?}"), format!("{:?}", run(&events, 3)));
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! Training sets: one row per event, with the features as they were at the time and the eventual label.
+
+use crate::{
+    HistorySnapshot, Period, Progress,
+    backtest::{Backtest, Replayed},
+    histories_read,
+};
+use rustc_hash::FxHashMap;
+use tollgate_cel::{Observations, budget};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{TollgateLabels, TollgateLabelsRef},
+};
+use tollgate_rules::{
+    CompiledCatalog, Policies, Policy,
+    model::{OutputField, iso},
+    runtime::{label_times, stored_decision::LabelRecord},
+};
+use tollgate_schema::{
+    types::{Type, VARCHAR_DEFAULT},
+    value::Value,
+};
+
+/// A consumer of the rows of a training set.
+pub type RowSink<'s> = &'s mut dyn FnMut(&[Value]) -> Result<(), Abort>;
+
+/// The key of the file metadata that holds a JSON array of warnings.
+pub const WARNINGS_KEY: &str = "tollgate.warnings";
+
+const LABEL_COLUMNS: [(&str, Type); 3] =
+    [("label", VARCHAR_DEFAULT), ("is_fraud", Type::Boolean), ("label_known_at", Type::Timestamp)];
+
+/// The columns of a policy's training set.
+pub struct TrainingSet<'p> {
+    pub(crate) policy: &'p Policy,
+    /// The name and type of each column.
+    pub columns: Vec<(&'p str, Type)>,
+    /// The indexes of the event's values that precede the features.
+    values: Vec<usize>,
+}
+
+impl<'p> TrainingSet<'p> {
+    /// Returns the columns for `policy`, or an error if it has no features or uses a reserved name.
+    pub fn new(policy: &'p Policy) -> Result<TrainingSet<'p>, Abort> {
+        let Policy { id, event, logic, sources, .. } = policy;
+        let features = logic.features.iter().map(|it| (it.name.as_str(), it.kind.column_type()));
+        let models = logic.program.code().models.iter().map(|model| (&*model.name, Type::Float));
+        let computed = Vec::from_iter(features.chain(models));
+        if computed.is_empty() {
+            return Err(Abort::user(format!("{} has no features; add a [features] section", id.full_name)));
+        }
+        let (mut values, mut columns) = (Vec::new(), Vec::<(&str, Type)>::new());
+        let keys = sources.entities.iter().map(|entity| entity.value);
+        for value in event.id.into_iter().chain([event.time]).chain(keys).chain(event.money) {
+            let name = event.names[value].as_str();
+            if columns.iter().chain(&computed).all(|(known, _)| *known != name) {
+                values.push(value);
+                columns.push((name, event.type_of(OutputField::Value(value))));
+            }
+        }
+        columns.extend(computed);
+        if let Some((name, _)) = columns.iter().find(|(name, _)| LABEL_COLUMNS.iter().any(|it| it.0 == *name))
+        {
+            return Err(Abort::user(format!("a training set has its own column {name}; rename yours")));
+        }
+        // Training libraries do not accept decimals. An ID must remain exact.
+        let ids = usize::from(values.first() == event.id.as_ref());
+        columns[ids..].iter_mut().filter(|it| it.1 == Type::Decimal).for_each(|it| it.1 = Type::Float);
+        columns.extend(LABEL_COLUMNS);
+        Ok(TrainingSet { policy, columns, values })
+    }
+
+    /// Returns the key-value metadata of the file.
+    pub fn metadata(&self, warnings: &[String]) -> [(&'static str, String); 4] {
+        let features = Vec::from_iter(self.policy.logic.features.iter().map(|it| it.name.as_str()));
+        [
+            ("tollgate.features", serde_json::json!(features).to_string()),
+            ("tollgate.policy", self.policy.id.full_name.clone()),
+            ("tollgate.ruleset", self.policy.id.ruleset.to_string()),
+            (WARNINGS_KEY, serde_json::json!(warnings).to_string()),
+        ]
+    }
+
+    /// Replaces `row` with that of an event. `label` includes the time at which it became known.
+    pub(crate) fn fill(
+        &self,
+        row: &mut Vec<Value>,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+        label: Option<(&str, Option<i64>)>,
+    ) -> Result<(), Abort> {
+        let logic = &self.policy.logic;
+        row.clear();
+        row.extend(self.values.iter().map(|value| event[*value].clone()));
+        let features = || row.extend(logic.feature_values(event, at_us, observations));
+        budget::limit(budget::EVENT_STEPS, features).map_err(|error| Abort::user(error.to_string()))?;
+        for (value, (_, column_type)) in row.iter_mut().zip(&self.columns) {
+            // A model input goes through the same conversion before it is rounded to 32 bits.
+            if let (Value::Decimal(number), Type::Float) = (&*value, column_type) {
+                *value = Value::Float(number.to_f64());
+            }
+        }
+        let scores = logic.program.model_scores(event, at_us, observations);
+        row.extend(scores.map(|(_, score)| score.map_or(Value::Null, Value::Float)));
+        let (label, known_us) = label.unzip();
+        row.push(label.map_or(Value::Null, Value::from));
+        row.push(Value::from(self.policy.event.is_fraud(label)));
+        row.push(known_us.flatten().map_or(Value::Null, Value::Timestamp));
+        Ok(())
+    }
+
+    pub(crate) fn no_events(&self) -> Abort {
+        Abort::user(format!(
+            "{} has no events to export; check the period, or add past events with `tollgate rules import`",
+            self.policy.id.full_name
+        ))
+    }
+}
+
+/// The parameters for exporting a training set from a server's history.
+pub struct HistoryExport<'a> {
+    pub set: &'a TrainingSet<'a>,
+    pub active: &'a Policies,
+    /// The catalog with the policy of `set`.
+    pub catalog: &'a CompiledCatalog,
+    pub period: Period,
+    pub now_us: i64,
+}
+
+impl HistoryExport<'_> {
+    /// Replays the history, produces the rows in the order of their decisions, and returns warnings.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`Backtest::run`], and if there are no events.
+    pub fn run(
+        &self,
+        snapshot: &HistorySnapshot<'_>,
+        progress: &mut dyn Progress,
+        sink: RowSink<'_>,
+    ) -> Result<Vec<String>, Abort> {
+        let HistoryExport { set: set @ TrainingSet { policy, .. }, active, catalog, period, .. } = self;
+        let column = policy.event.label_columns.first().map_or("", |(name, _)| name);
+        let mut recorded_us = FxHashMap::default();
+        for label in snapshot.system_rows(TollgateLabels::ID).map(TollgateLabelsRef::from) {
+            progress.advance(0)?;
+            if label.column_name() == column {
+                let latest_us = recorded_us.entry(label.id()).or_insert(i64::MIN);
+                *latest_us = label.at().max(*latest_us);
+            }
+        }
+        let (mut row, mut complete_us, mut incomplete) = (Vec::new(), None, 0_u64);
+        let mut export = |&Replayed { id, decision, label, observations, .. }: &Replayed<'_>| {
+            let is_complete =
+                decision.at_us >= *complete_us.get_or_insert_with(|| self.complete_us(decision.at_us));
+            if !period.contains(&decision.at_us) {
+                return Ok(());
+            }
+            // Expired rows cannot be replayed, but a decision by the same rules has stored what it saw.
+            let stored = (!is_complete && decision.ruleset == policy.id.ruleset)
+                .then(|| Observations::decode(&policy.logic.program, &decision.observations).ok())
+                .flatten();
+            incomplete += u64::from(!is_complete && stored.is_none());
+            let log = label_times::current(decision.extras.labels.iter().filter(|it| it.is_for(column)));
+            let known_us = match log.iter().max_by_key(|record| record.known_us) {
+                Some(it) => it.known_us.or(Some(it.recorded_us).filter(|it| *it != LabelRecord::LOADED_US)),
+                None => recorded_us.get(&id[..]).copied(),
+            };
+            let (observations, label) = (stored.as_ref().unwrap_or(observations), label.zip(Some(known_us)));
+            set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;
+            sink(&row)
+        };
+        // Earlier events are evaluated too, because features can depend on their side effects.
+        let (pack, period) = (&policy.id.pack, i64::MIN..period.end);
+        let backtest = Backtest {
+            pack,
+            active,
+            candidate: Some(catalog),
+            reinstates: false,
+            ranking: Default::default(),
+            period,
+        };
+        let mut warnings =
+            backtest.replay(snapshot, progress, Some((&policy.id.name, &mut export)))?.warnings;
+        if let Some(since) = complete_us.filter(|_| incomplete > 0).map(iso) {
+            warnings.push(format!(
+                "the windows of {incomplete} events reach back to rows that may have expired; events since \
+                 {since} are not affected"
+            ));
+        }
+        if row.is_empty() { Err(set.no_events()) } else { Ok(warnings) }
+    }
+
+    /// Returns the event time from which no window reaches back to expired rows. A table is assumed to have
+    /// lost rows if the oldest event, at `oldest_us`, is near the end of the table's TTL.
+    fn complete_us(&self, oldest_us: i64) -> i64 {
+        let times_us = histories_read(self.set.policy).filter_map(|(source, table)| {
+            let ttl_us = self.catalog.table(table).ttl.as_ref()?.period_us;
+            let reach_us = self.set.policy.logic.program.history_use(source).reach_us.unwrap_or(ttl_us);
+            (self.now_us - oldest_us > ttl_us / 10 * 9).then(|| self.now_us - ttl_us + reach_us.min(ttl_us))
+        });
+        times_us.max().unwrap_or(i64::MIN)
+    }
+}
