@@ -3,22 +3,22 @@
 //!
 //! Each module depends only on those before it:
 //! - [`model`]: a compiled policy as data.
+//! - [`model_store`]: the files of machine learning models, by content hash.
 //! - [`formats`]: decoding of events and encoding of responses.
 //! - [`runtime`]: evaluation of an event, and the transaction that commits the decision.
 //! - [`mod@compile`]: the compiler from pack files to policies.
 //! - [`casework`]: explanations, entity histories, review queues and masking.
-//! - [`analysis`]: backtests, reports and data erasure.
 //! - [`deploy`]: deployment checks and history.
 //!
 //! The crate performs no I/O and reads no clock.
 
-pub mod analysis;
 pub mod bundled;
 pub mod casework;
 pub mod compile;
 pub mod deploy;
 pub mod formats;
 pub mod model;
+pub mod model_store;
 pub mod runtime;
 mod system_procedures;
 
@@ -34,6 +34,6 @@ pub use compile::{
     parse_duration_us, ruleset, sha256,
 };
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
+pub use model_store::{file_bytes, model_text};
 pub use runtime::retention::DecisionRetention;
 pub use system_procedures::{policy_procedures, system_procedures};
-pub use tollgate_cel::models::{file_bytes, model_text};

@@ -1,7 +1,6 @@
 //! The system procedures of the rule engine.
 
 use crate::{
-    analysis::erasure,
     casework::{decisions, links, reviews},
     deploy::deployments,
     model::Policies,
@@ -32,8 +31,6 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),
         with_policies(policies, links::find).read_only(),
-        Procedure::system_multi(erasure::erase).freeing_space(),
-        Procedure::system_multi(erasure::erase_from_streams).freeing_space(),
     ]
 }
 

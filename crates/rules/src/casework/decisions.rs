@@ -100,19 +100,20 @@ pub(crate) fn decisions_in_range(
     store: &Store,
     table: TableId,
     times_us: Range<i64>,
-) -> Vec<TollgateDecisionsRef<'_>> {
+) -> impl Iterator<Item = TollgateDecisionsRef<'_>> {
     let [from, to] = [times_us.start, times_us.end].map(|time_us| {
         let mut bound = Vec::new();
         key::push_integer(time_us, Type::Timestamp, &mut bound);
         bound
     });
     let rows = store.index_range(table, BY_TIME, Bound::Included(&from), Bound::Excluded(&to));
-    rows.map(TollgateDecisionsRef::from).collect()
+    rows.map(TollgateDecisionsRef::from)
 }
 
 fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort> {
     // Indexes only scan forward, so step backward in growing time windows.
     const INITIAL_WINDOW_US: i64 = 10_000;
+    const WINDOW_ROWS_MAX: usize = 4 * DECISIONS_MAX;
     let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
     let table = tx.tables()[usize::from(TollgateDecisions::ID)];
     let (mut found, mut width_us, mut before_us) =
@@ -120,6 +121,12 @@ fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort
     while found.len() < limit && before_us > 0 {
         let from_us = before_us.saturating_sub(width_us).max(0);
         let rows = decisions_in_range(tx.store(), table, from_us..before_us);
+        let rows = Vec::from_iter(rows.take(WINDOW_ROWS_MAX));
+        // After a gap, one window can span the whole history, such as millions of imported events.
+        if rows.len() == WINDOW_ROWS_MAX && width_us > 1 {
+            width_us = (width_us / 8).max(1);
+            continue;
+        }
         let newest = rows.into_iter().rev().take(limit - found.len());
         found.extend(newest.map(|row| copy_decision(&row)));
         (before_us, width_us) = (from_us, width_us.saturating_mul(4));

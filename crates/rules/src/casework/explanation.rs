@@ -8,13 +8,13 @@ use super::{
     decisions::EncodedRow,
     histories::{EntityHistory, PastEvent},
     responses::{
-        ConditionExplanation, DecisionExplanation, DecisionFields, DecisionRuleset, DecisionSummary,
-        EntityHistoryPage, ExplainedRule, HistoryEvent, ModelExplanation, Numeric, RuleExplanation,
-        ShadowDecision,
+        ConditionExplanation, Contribution, DecisionExplanation, DecisionFields, DecisionRuleset,
+        DecisionSummary, EntityHistoryPage, ExplainedRule, HistoryEvent, ModelExplanation, Numeric,
+        RuleExplanation, ShadowDecision,
     },
 };
 use crate::{
-    formats::json_response::write_value,
+    formats::json_response::{self, write_value},
     model::{
         ColumnSource, DecisionId, Evaluation, Level, NO_SCORE, ObservedEvent, OutputField, Policy, Rule,
         Texts, hex, iso, outcome_name,
@@ -36,13 +36,15 @@ use tollgate_schema::{
     catalog::{Catalog, TableDef},
     record::decode_row,
     row::RowRef,
+    types::Type,
     value::{Value, timestamp},
 };
 
 /// Returns whether `policy` has the decision's ruleset and can decode its observations.
 pub fn can_explain(policy: &Policy, decision: &StoredDecision<'_>) -> bool {
     policy.id.ruleset == decision.ruleset
-        && Observations::decode(&policy.logic.program, &decision.observations).is_ok()
+        && (decision.extras.import.is_some()
+            || Observations::decode(&policy.logic.program, &decision.observations).is_ok())
 }
 
 /// Budget steps for one explanation. This is lower than an event's budget, because an explanation scans no
@@ -136,7 +138,14 @@ fn explain_in_full(
     let values = policy.event.names.iter().zip(&event).enumerate();
     // Omit columns that were added after the decision.
     let values = values.filter(|(position, _)| decision.has_column(&policy.event, *position));
-    let values = values.map(|(_, (name, value))| (name.clone(), json_of(value))).collect();
+    let values = values
+        .map(|(position, (name, value))| {
+            (name.clone(), typed_json(value, policy.event.type_of(OutputField::Value(position))))
+        })
+        .collect();
+    if decision.extras.import.is_some() {
+        return DecisionExplanation { values, ..outline };
+    }
     let observations = match Observations::decode(&policy.logic.program, &decision.observations) {
         Ok(observations) => observations,
         Err(error) => return DecisionExplanation { values, unexplained: Some(error.to_string()), ..outline },
@@ -151,6 +160,8 @@ fn explain_in_full(
     let models = scores.map(|model| ModelExplanation {
         name: model.name.to_string(),
         score: model.score,
+        method: model.contributions.as_ref().map(|all| all.method.to_string()),
+        contributions: model.contributions.map(|all| largest_contributions(&model.inputs, &all.values)),
         inputs: model.inputs,
     });
     DecisionExplanation {
@@ -158,10 +169,24 @@ fn explain_in_full(
         grounds: effective_reasons.as_ref().map(|reasons| strings(reasons.iter())),
         sentence: sentence(decision, effective_reasons),
         rules: rules.map(ExplainedRule::Details).collect(),
+        features: json_response::features(&policy.logic, &event, decision.at_us, &observations),
         remarks: remarks(policy, &observed, decision, &hits),
         models: models.collect(),
         ..outline
     }
+}
+
+fn largest_contributions(inputs: &[(String, String)], values: &[f64]) -> Vec<Contribution> {
+    const SHOWN_MAX: usize = 10;
+    let all = inputs.iter().cloned().zip(values).map(|((input, value), exact)| Contribution {
+        input,
+        value,
+        contribution: (exact * 1e6).round() / 1e6,
+    });
+    let mut largest = Vec::from_iter(all.filter(|it| it.contribution != 0.0));
+    largest.sort_by(|a, b| b.contribution.abs().total_cmp(&a.contribution.abs()));
+    largest.truncate(SHOWN_MAX);
+    largest
 }
 
 /// Returns notes on how the action was chosen and on the decision's side effects.
@@ -240,7 +265,13 @@ fn score_remarks(
     });
     let points_remark = scored.and_then(|(scoring, score)| {
         let points = scoring.points(hits.iter().copied());
-        (points != i64::from(score)).then(|| format!("Score {score} ({points} raw points)."))
+        match &scoring.formula {
+            Some(formula) if formula.uses_points => {
+                Some(format!("The score is {}, with {points} points.", formula.text))
+            }
+            Some(formula) => Some(format!("The score is {}.", formula.text)),
+            None => (points != i64::from(score)).then(|| format!("Score {score} ({points} raw points).")),
+        }
     });
     group_remarks.chain(points_remark).chain(override_remark).chain(partial_score_remark).collect()
 }
@@ -390,6 +421,10 @@ fn effective_reasons(
 fn sentence(decision: &StoredDecision<'_>, effective_reasons: Option<Texts>) -> String {
     let evaluation = &decision.evaluation;
     let mut sentence = evaluation.action.to_string();
+    if decision.extras.import.is_some() {
+        let action = if sentence.is_empty() { sentence } else { format!(" with action {sentence}") };
+        return format!("Imported{action}. No rules were evaluated.");
+    }
     match evaluation.score {
         None => {}
         Some(NO_SCORE) => {
@@ -447,7 +482,9 @@ fn values_of(table: &TableDef, row: &EncodedRow) -> Option<Vec<Value>> {
 
 fn named(table: &TableDef, values: &[Value]) -> Map<String, Json> {
     let columns = table.visible().iter().zip(values);
-    columns.map(|(column, value)| (column.name.to_ascii_lowercase(), json_of(value))).collect()
+    columns
+        .map(|(column, value)| (column.name.to_ascii_lowercase(), typed_json(value, column.column_type)))
+        .collect()
 }
 
 /// Formats an entity's row, balances and events for one policy.
@@ -561,8 +598,12 @@ pub fn json_of(value: &Value) -> Json {
     parsed.unwrap_or_else(|| Json::String(raw.get().to_string()))
 }
 
+fn typed_json(value: &Value, column_type: Type) -> Json {
+    value.as_boolean(column_type).map_or_else(|| json_of(value), Json::Bool)
+}
+
 /// Converts a numeric value like [`json_of`]. Returns `None` for NULL.
-pub(crate) fn numeric(value: &Value) -> Option<Numeric> {
+pub fn numeric(value: &Value) -> Option<Numeric> {
     match json_of(value) {
         Json::Number(number) => Some(Numeric::Number(number)),
         _ => text_of(value).map(Numeric::Text),

@@ -19,7 +19,7 @@ pub struct Exposure {
     pub(crate) ruleset: Ruleset,
     /// The tables that the policy reads, with their columns and whether each was personal at compile time.
     tables: Vec<(String, Vec<(String, bool)>)>,
-    /// The `[let]` definitions in order, each with the names that it references.
+    /// The named expressions and computed columns in order, each with the names that it references.
     lets: Vec<(String, Names)>,
     in_reasons: Names,
     in_severities: Names,
@@ -78,6 +78,10 @@ impl Exposure {
             .lets
             .iter()
             .map(|(name, text)| (name.to_ascii_lowercase(), lower_case_words(text).collect()));
+        let computed = event.column_names.iter().zip(&event.column_sources).filter_map(|(name, source)| {
+            let ColumnSource::Output(OutputField::Computed(key, _)) = source else { return None };
+            Some((name.clone(), lower_case_words(policy.logic.computed_text(*key)?).collect()))
+        });
         let severities = Vec::from_iter(
             policy.logic.rules.iter().filter_map(|rule| Some(program.value_source(rule.severity?))),
         );
@@ -95,7 +99,7 @@ impl Exposure {
             policy: policy.id.name.clone(),
             ruleset: policy.id.ruleset,
             tables: tables_of(policy, catalog).map(|table| (table.name.clone(), columns(table))).collect(),
-            lets: lets.collect(),
+            lets: lets.chain(computed).collect(),
             in_reasons: program.placeholders().flat_map(lower_case_words).collect(),
             in_severities: severities.iter().flat_map(|text| lower_case_words(text)).collect(),
             text_columns: text_columns.map(|(name, _)| name.clone()).collect(),
@@ -124,9 +128,13 @@ impl Exposure {
             let personal = columns.iter().filter(|(name, was_personal)| *was_personal || !is_public(name));
             names.extend(personal.map(|(name, _)| name.clone()));
         }
-        for (name, uses) in &self.lets {
-            if !names.is_disjoint(uses) {
-                names.insert(name.clone());
+        // A definition can read a computed column of earlier events, so one pass is not enough.
+        let mut known = 0;
+        while std::mem::replace(&mut known, names.len()) < names.len() {
+            for (name, uses) in &self.lets {
+                if !names.is_disjoint(uses) {
+                    names.insert(name.clone());
+                }
             }
         }
         let [has_personal_reason, has_personal_severity] =

@@ -44,6 +44,19 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
             ColumnSource::Output(OutputField::Severity) => personal.has_personal_severity,
             _ => false,
         };
+        for (column, source) in
+            table.columns.iter().zip(column_sources).filter(|(column, _)| !column.personal)
+        {
+            if let ColumnSource::Output(OutputField::Computed(key, _)) = source
+                && let Some(text) = rules.logic.computed_text(*key).filter(|text| personal.occurs_in(text))
+            {
+                found.insert(format!(
+                    "`{text}` derives from a personal column, but {}.{} stores it unmasked; declare that \
+                     column PERSONAL too",
+                    table.name, column.name
+                ));
+            }
+        }
         let unmasked = table
             .columns
             .iter()
@@ -102,6 +115,12 @@ pub fn is_personal_key(policy: &Policy, catalog: &Catalog, entity: &str) -> bool
 /// Returns whether any entity of a policy has personal keys, which links and appeals would expose.
 pub fn has_personal_keys(policy: &Policy, catalog: &Catalog) -> bool {
     !PersonalNames::of(policy, catalog).entities.is_empty()
+}
+
+/// Returns whether any feature of a policy derives from a personal column.
+pub fn has_personal_features(policy: &Policy, catalog: &Catalog) -> bool {
+    let personal = PersonalNames::of(policy, catalog);
+    policy.logic.features.iter().any(|feature| personal.occurs_in(&feature.name))
 }
 
 /// Returns whether any table that a policy reads has a personal column.
@@ -188,6 +207,11 @@ impl<'a> Masker<'a> {
                 // In a review, the amount is a sibling of `decision` but needs the decision's scope.
                 let decision = members.get("decision").and_then(Json::as_object).unwrap_or(members);
                 let scope = self.scope_of(decision, parent);
+                // Model inputs interact, so the contribution of any input can reveal a personal one.
+                let mut inputs = members.get("inputs").and_then(Json::as_array).into_iter().flatten();
+                if inputs.any(|pair| pair[0].as_str().is_some_and(|text| scope.personal.occurs_in(text))) {
+                    members.retain(|name, _| name != "contributions" && name != "method");
+                }
                 members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope, parent));
                 let histories = members.get("histories").and_then(Json::as_array);
                 if histories
@@ -275,7 +299,7 @@ impl<'a> Masker<'a> {
     fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, parent: &Scope) {
         let personal = &scope.personal;
         match (name, member) {
-            ("values" | "row", Json::Object(columns)) => {
+            ("values" | "row" | "features", Json::Object(columns)) => {
                 // A history shows the current row regardless of which policy decided the event, so check both
                 // scopes.
                 let is_record = name == "values" && scope.has_personal_records;

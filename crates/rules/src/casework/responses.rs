@@ -109,6 +109,9 @@ pub struct DecisionExplanation {
     /// Notes on how the action was chosen and on its side effects.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub remarks: Vec<String>,
+    /// The value of each feature, or null if it was missing.
+    #[serde(default, skip_serializing_if = "Map::is_empty")]
+    pub features: Map<String, Value>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub models: Vec<ModelExplanation>,
     /// The reason why rule details are unavailable.
@@ -187,6 +190,25 @@ pub struct ModelExplanation {
     /// The inputs, as pairs of source text and value. A missing value is `?`.
     #[schema(value_type = Vec<Vec<String>>)]
     pub inputs: Vec<(String, String)>,
+    /// The inputs that affected the score most, in descending order of magnitude. Absent if they cannot be
+    /// computed, or if any input is masked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub contributions: Option<Vec<Contribution>>,
+    /// The method of `contributions`: `tree_shap` (exact) or `tree_path` (approximate), both in units of the
+    /// trees' raw output, or `sampled_shapley` (an estimate in units of the score).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<String>,
+}
+
+/// The effect of one input on a model's score.
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
+pub struct Contribution {
+    /// The source text of the input.
+    pub input: String,
+    /// The value of the input, or `?` if it was missing.
+    pub value: String,
+    /// The effect, which is positive if the input raised the score.
+    pub contribution: f64,
 }
 
 /// An entity's row, balances and events in one policy.

@@ -25,7 +25,7 @@ use tollgate_storage::typed::Access;
 /// The page size of a review list.
 const SHOWN_MAX: usize = 100;
 
-pub(crate) const STATES: [ReviewState; 3] = [ReviewState::Open, ReviewState::Claimed, ReviewState::Closed];
+pub const STATES: [ReviewState; 3] = [ReviewState::Open, ReviewState::Claimed, ReviewState::Closed];
 
 system_call! {
     /// Returns the oldest reviews in `state` whose decisions were made after `after_us`.

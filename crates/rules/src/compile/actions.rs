@@ -1,7 +1,7 @@
 //! Maps the actions of a policy to outcomes: accept, review, reject or block.
 
 use super::PolicyCompiler;
-use crate::model::{Rule, Scoring, outcome_name};
+use crate::model::{Rule, RuleLogic, Scoring, outcome_name};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_schema::suggest::nearest;
 
@@ -123,6 +123,17 @@ fn misleading_keyword(action: &str) -> Option<&'static str> {
 pub(crate) fn misspelled_keyword(action: &str) -> Option<&'static str> {
     let words = KEYWORDS.iter().flat_map(|(_, words)| words.iter().copied());
     nearest(action, words).filter(|_| find_keyword(action).is_none())
+}
+
+/// Returns the policy's spelling and the outcome of an action from a file of past events. The outcome is
+/// `None` unless the policy has the action or its name is unmistakable.
+pub fn past_action<'a>(logic: &'a RuleLogic, action: &'a str) -> (&'a str, Outcome) {
+    let similar = logic.actions.iter().filter(|(known, _)| known.eq_ignore_ascii_case(action));
+    if let Some((known, outcome)) = similar.max_by_key(|(known, _)| known == action) {
+        return (known, *outcome);
+    }
+    let keyword = find_keyword(action).filter(|_| misleading_keyword(action).is_none());
+    (action, keyword.map_or(Outcome::None, |(outcome, _)| outcome))
 }
 
 fn inferred_outcome(action: &str, is_otherwise: bool) -> Outcome {

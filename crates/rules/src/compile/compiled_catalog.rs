@@ -3,7 +3,8 @@
 
 use crate::{
     CompiledPack, Diagnostic, Policies, Policy, compile,
-    runtime::{decide, labels},
+    model_store::ModelSet,
+    runtime::{decide, dry_run, labels},
 };
 use std::{ops::Deref, sync::Arc};
 use tollgate_procedures::procedure::Procedure;
@@ -15,9 +16,15 @@ pub struct CompiledCatalog {
     catalog: Arc<Catalog>,
     /// One result per pack, in catalog order.
     packs: Arc<[Result<PackProcedures, Vec<Diagnostic>>]>,
+    models: ModelSet,
 }
 
 impl CompiledCatalog {
+    /// Returns the model files that the packs reference.
+    pub fn models(&self) -> &ModelSet {
+        &self.models
+    }
+
     /// Returns the policies of all packs that compiled successfully.
     pub fn policies(&self) -> Policies {
         self.packs.iter().flatten().flat_map(|pack| pack.policies.iter().cloned()).collect()
@@ -31,8 +38,9 @@ impl CompiledCatalog {
 
 impl From<Arc<Catalog>> for CompiledCatalog {
     fn from(catalog: Arc<Catalog>) -> CompiledCatalog {
+        let models = ModelSet::of(&catalog.packs);
         let packs = catalog.packs.iter().map(|pack| procedures(&catalog, pack)).collect();
-        CompiledCatalog { catalog, packs }
+        CompiledCatalog { catalog, packs, models }
     }
 }
 
@@ -47,7 +55,7 @@ impl Deref for CompiledCatalog {
 /// The compiled policies and procedures of a pack.
 pub struct PackProcedures {
     pub policies: Vec<Arc<Policy>>,
-    /// Each procedure, with its policy if it is a decision procedure.
+    /// Each procedure, with its policy if it is a decision or dry-run procedure.
     pub procedures: Vec<(Arc<Procedure>, Option<Arc<Policy>>)>,
     /// Compiler warnings.
     pub warnings: Vec<Diagnostic>,
@@ -73,7 +81,10 @@ pub fn procedures(catalog: &Catalog, pack: &PackDef) -> Result<PackProcedures, V
     let standalone = policies.iter().filter(|policy| policy.stores_decisions());
     let procedures = standalone.flat_map(|policy| {
         let label = labels::label_procedure(policy).map(|procedure| (Arc::new(procedure), None));
-        [Some((Arc::new(decide::decision_procedure(policy)), Some(policy.clone()))), label]
+        let decision = decide::decision_procedure(policy);
+        let dry_run = dry_run::procedure(policy, &decision);
+        let with_policy = |procedure| Some((Arc::new(procedure), Some(policy.clone())));
+        [with_policy(decision), label, with_policy(dry_run)]
     });
     let procedures = procedures.flatten().collect();
     Ok(PackProcedures { policies, procedures, warnings })

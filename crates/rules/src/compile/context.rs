@@ -2,7 +2,7 @@
 //! them. For example, `player.bets` resolves to the table BETS, clustered by the column that identifies the
 //! player.
 
-use super::{PolicyCompiler, event::EventColumns, side_effects::ledgers_of};
+use super::{PolicyCompiler, event::EventColumns, recovery, side_effects::ledgers_of};
 use crate::{
     compile::definition::{ListDefinition, PolicyDefinition, Shorthand},
     model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, SystemTables},
@@ -28,6 +28,8 @@ pub(super) struct CompileContext<'a> {
     /// The ledgers of all policies, because one policy can read points that another awards.
     pub(super) ledgers: Vec<Ledger>,
     pub(super) system_tables: SystemTables,
+    /// The names whose definitions have errors. Expressions that use them are not reported.
+    pub(super) invalid_names: Vec<String>,
 }
 
 /// An entity of a policy, before its access paths are resolved.
@@ -42,10 +44,17 @@ impl<'a> CompileContext<'a> {
         catalog: &'a Catalog,
         pack: &'a PackDef,
         definitions: impl Iterator<Item = &'d PolicyDefinition> + Clone,
+        mut invalid_names: Vec<String>,
     ) -> CompileContext<'a> {
         let system_tables = SystemTables::new(catalog);
         let ledgers = definitions.clone().flat_map(|policy| ledgers_of(policy, pack, &system_tables));
-        let ledgers = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
+        let ledgers: Vec<Ledger> = ledgers.filter_map(|(_, ledger)| ledger.ok()).collect();
+        let declared =
+            definitions.clone().flat_map(|policy| [&policy.penalties, &policy.rewards, &policy.tags]);
+        let declared =
+            declared.flat_map(|all| &all.0).map(|(name, _)| name).take(recovery::INVALID_NAMES_MAX);
+        invalid_names
+            .extend(declared.filter(|name| ledgers.iter().all(|valid| valid.name != **name)).cloned());
         let mut histories: Vec<EventHistory> = Vec::new();
         let add = |histories: &mut Vec<EventHistory>, name: String, table: TableId, time: usize| {
             if histories.iter().all(|known| known.name != name) {
@@ -53,10 +62,12 @@ impl<'a> CompileContext<'a> {
             }
         };
         for event in definitions.filter_map(|definition| definition.event.as_ref()) {
-            let Some(table) = catalog.find(event.table.get_ref()) else { continue };
-            let Some(time) = catalog.table(table).column(event.time.get_ref()) else { continue };
-            add(&mut histories, event.history_name(), table, time);
+            match recovery::likely_history(catalog, event) {
+                Some((table, time)) => add(&mut histories, event.history_name(), table, time),
+                None => invalid_names.push(event.history_name()),
+            }
         }
+        invalid_names.truncate(recovery::INVALID_NAMES_MAX);
         let own_histories = histories.len();
         for (id, table) in catalog.tables.iter().enumerate().filter(|(_, table)| !table.is_internal()) {
             if let TableKind::Table(TableOrganization::History { time, .. }) = table.kind {
@@ -71,6 +82,7 @@ impl<'a> CompileContext<'a> {
             own_histories,
             ledgers,
             system_tables,
+            invalid_names,
         }
     }
 
@@ -88,8 +100,8 @@ impl<'a> CompileContext<'a> {
 }
 
 impl<'a> PolicyCompiler<'a> {
-    /// Resolves the policy's entities. Returns `None` after reporting an error.
-    pub(super) fn entities(&mut self, event: &EventColumns) -> Option<Vec<EntityColumns>> {
+    /// Resolves the policy's entities, and omits those that have errors.
+    pub(super) fn entities(&mut self, event: &EventColumns) -> Vec<EntityColumns> {
         let mut entities = Vec::new();
         let catalog = self.context.catalog;
         for (name, definition) in &self.definition.entities.0 {
@@ -100,7 +112,8 @@ impl<'a> PolicyCompiler<'a> {
                 let hint = did_you_mean(&definition.column, event.table.names.iter().map(String::as_str));
                 self.diagnostics
                     .error(at, format!("{} is not a column of the event{hint}", definition.column));
-                return None;
+                self.invalid_names.push(name.clone());
+                continue;
             }
             if let Some(read) = definition
                 .read
@@ -120,7 +133,8 @@ impl<'a> PolicyCompiler<'a> {
                     Ok(table) => Some(table),
                     Err(message) => {
                         self.diagnostics.error(at, message);
-                        return None;
+                        self.invalid_names.push(name.clone());
+                        continue;
                     }
                 },
             };
@@ -149,7 +163,8 @@ impl<'a> PolicyCompiler<'a> {
             }
             entities.push(EntityColumns { entity, column });
         }
-        Some(entities)
+        self.is_incomplete |= entities.len() < self.definition.entities.0.len();
+        entities
     }
 
     /// Resolves an entity's `row` table, whose primary key must be `column`.
@@ -211,10 +226,12 @@ impl<'a> PolicyCompiler<'a> {
             let value = event.table.names.iter().position(is_name)?;
             let at = self.definition.entities.0[position].1.span().start;
             let key_type = events.columns[events.column(&column)?].column_type;
-            if !key_type.is_integer() && !matches!(key_type, Type::Varchar { .. }) {
+            if !key_type.is_integer() && !matches!(key_type, Type::Varchar { .. } | Type::Uuid) {
                 self.diagnostics.error(
                     at,
-                    format!("entity key {column} has type {key_type}; expected an integer type or VARCHAR"),
+                    format!(
+                        "entity key {column} has type {key_type}; expected an integer type, UUID or VARCHAR"
+                    ),
                 );
             }
             let mut histories = Vec::new();
@@ -271,6 +288,7 @@ impl<'a> PolicyCompiler<'a> {
                 name: entity.name,
                 value,
                 key_type,
+                normalizer: event.table.normalizer(&column),
                 is_home,
                 row: entity.row,
                 histories,

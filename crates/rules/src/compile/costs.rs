@@ -2,12 +2,12 @@
 //! lists them. It does not estimate row counts.
 
 use crate::model::{DataSources, Policy, Rule, RuleLogic};
-use tollgate_cel::{Read, format_duration};
+use tollgate_cel::{ExpressionId, Read, format_duration};
 
 /// A group of rules that perform the same reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cost<'a> {
-    /// The rule names, in policy order.
+    /// The names of the rules, followed by those of features and computed outputs.
     pub rules: Vec<&'a str>,
     /// The description, such as `a scan of 30d of user.payments`.
     pub text: String,
@@ -17,11 +17,16 @@ pub struct Cost<'a> {
 /// does not match.
 pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
     let mut costs: Vec<Cost<'_>> = Vec::new();
-    for rule in &policy.logic.rules {
-        let text = cost_of(&policy.logic, &policy.sources, rule);
+    let (logic, sources) = (&policy.logic, &policy.sources);
+    let values = logic
+        .value_expressions()
+        .map(|(name, id)| (name, summarize(reads_of(logic, sources, [id].into_iter()))));
+    for (name, text) in
+        logic.rules.iter().map(|rule| (rule.name.as_str(), cost_of(logic, sources, rule))).chain(values)
+    {
         match costs.iter_mut().find(|cost| cost.text == text) {
-            Some(cost) => cost.rules.push(&rule.name),
-            None => costs.push(Cost { rules: vec![&rule.name], text }),
+            Some(cost) => cost.rules.push(name),
+            None => costs.push(Cost { rules: vec![name], text }),
         }
     }
     for follow_up in &policy.follow_ups {
@@ -37,11 +42,22 @@ pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
 
 fn cost_of(logic: &RuleLogic, sources: &DataSources, rule: &Rule) -> String {
     let expressions = [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
-    let mut reads: Vec<String> =
-        logic.program.reads_of(expressions).into_iter().map(|read| describe(logic, sources, read)).collect();
+    let mut reads = reads_of(logic, sources, expressions);
     if !rule.side_effects.iter().all(|effect| effect.is_local(&sources.entities)) {
         reads.push("a write, in all partitions".to_string());
     }
+    summarize(reads)
+}
+
+fn reads_of(
+    logic: &RuleLogic,
+    sources: &DataSources,
+    expressions: impl Iterator<Item = ExpressionId>,
+) -> Vec<String> {
+    logic.program.reads_of(expressions).into_iter().map(|read| describe(logic, sources, read)).collect()
+}
+
+fn summarize(reads: Vec<String>) -> String {
     if reads.is_empty() { "the event only".to_string() } else { reads.join("; ") }
 }
 

@@ -1,7 +1,7 @@
 //! The deserialized TOML files of a pack, before name resolution and compilation. See
 //! docs/reference/policy.md for the meaning of each key.
 
-use crate::model::{Matching, Precedence, TimeMode};
+use crate::model::{Matching, Precedence, TimeMode, UnknownFields};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor, value::MapAccessDeserializer},
@@ -38,9 +38,12 @@ pub(crate) struct PolicyDefinition {
     pub(crate) tags: Members<Spanned<LedgerDefinition>>,
     /// The stream for findings of delayed and scheduled rules, and for late-event alerts.
     pub(crate) alerts: Option<PublishDefinition>,
+    pub(crate) import: Option<super::import_defaults::ImportDefinition>,
     pub(crate) review: Option<ReviewDefinition>,
     #[serde(default, rename = "let")]
     pub(crate) lets: Members<Spanned<String>>,
+    #[serde(default)]
+    pub(crate) features: Members<Spanned<String>>,
     #[serde(default)]
     pub(crate) models: Members<ModelDefinition>,
     #[serde(default, rename = "table")]
@@ -66,7 +69,18 @@ pub(crate) struct EventDefinition {
     pub(crate) max_age: Option<Spanned<String>>,
     pub(crate) max_ahead: Option<Spanned<String>>,
     pub(crate) id: Option<Spanned<String>>,
+    /// Whether to look for a duplicate ID in all partitions.
+    #[serde(default)]
+    pub(crate) global_ids: bool,
     pub(crate) history: Option<String>,
+    /// The type of each field that callers send but that is not stored.
+    #[serde(default)]
+    pub(crate) fields: Members<Spanned<String>>,
+    /// The expression of each column that is computed before the event is routed.
+    #[serde(default)]
+    pub(crate) inputs: Members<Spanned<Shorthand<InputDefinition>>>,
+    #[serde(default)]
+    pub(crate) unknown_fields: UnknownFields,
     /// The columns that are tokenized and never stored in plaintext.
     #[serde(default)]
     pub(crate) tokens: Vec<Spanned<String>>,
@@ -80,9 +94,22 @@ pub(crate) struct EventDefinition {
     pub(crate) money: Option<Spanned<String>>,
     /// Whether to raise an alert for each decision that a late event would have changed.
     pub(crate) alert_if_late: Option<Spanned<bool>>,
-    /// The columns that store decision fields.
+    /// The columns that store decision fields and the values of expressions.
     #[serde(default)]
     pub(crate) columns: Members<Spanned<String>>,
+}
+
+impl PolicyDefinition {
+    /// Returns the entries of `[http.body]`, followed by those of `record` in `[kafka]`.
+    pub(crate) fn mappings(&self) -> impl Iterator<Item = &(String, Spanned<Shorthand<InputDefinition>>)> {
+        let body = self.http.as_ref().and_then(|http| http.body.as_ref());
+        let record = self.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
+        body.into_iter().chain(record).flat_map(|inputs| &inputs.0)
+    }
+
+    pub(crate) fn is_source_field(&self, name: &str) -> bool {
+        self.event.iter().flat_map(|event| &event.fields.0).any(|(known, _)| known.eq_ignore_ascii_case(name))
+    }
 }
 
 impl EventDefinition {
@@ -119,6 +146,8 @@ pub(crate) struct InputDefinition {
     pub(crate) from: String,
     /// The exclusive lower bound.
     pub(crate) above: Option<i64>,
+    /// The inclusive lower bound.
+    pub(crate) at_least: Option<i64>,
     /// The exclusive upper bound.
     pub(crate) below: Option<i64>,
 }
@@ -189,7 +218,13 @@ pub(crate) struct ReviewDefinition {
 #[serde(deny_unknown_fields)]
 pub(crate) struct ModelDefinition {
     pub(crate) file: Spanned<String>,
-    pub(crate) inputs: Vec<Spanned<String>>,
+    pub(crate) inputs: Option<Vec<Spanned<String>>>,
+    pub(crate) samples: Option<Spanned<String>>,
+    pub(crate) missing: Option<f64>,
+    pub(crate) class: Option<usize>,
+    /// The result of loading the files, which the policy's groups of delayed rules share.
+    #[serde(skip)]
+    pub(super) loaded: std::sync::OnceLock<Result<super::models::LoadedModel, String>>,
 }
 
 /// A decision table in a CSV file.
@@ -241,7 +276,7 @@ pub(crate) struct ScoreDefinition {
     /// The cap on the total points of each group.
     #[serde(default)]
     pub(crate) groups: Members<i64>,
-    /// An expression that maps `points` to a score from 0 to 100.
+    /// An expression for the score, which can use `points`.
     pub(crate) value: Option<Spanned<String>>,
     /// The minimum percentage of rules that must be evaluated. Below it, the score is -1.
     pub(crate) coverage: Option<Spanned<i64>>,

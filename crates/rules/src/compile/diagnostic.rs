@@ -6,6 +6,9 @@ use std::{fmt, ops::Range};
 /// each severity is recorded.
 const DIAGNOSTICS_MAX: usize = 1_000;
 
+/// The span of a value that error recovery inserted. Diagnostics about it are dropped.
+pub(crate) const PLACEHOLDER: Range<usize> = usize::MAX / 2..usize::MAX / 2;
+
 /// An error or warning with its source location.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, utoipa::ToSchema)]
 #[schema(as = PackDiagnostic)]
@@ -68,12 +71,7 @@ impl<'a> Diagnostics<'a> {
 
     /// Reports a mistake. See [`Diagnostic::is_mistake`].
     pub(crate) fn mistake(&mut self, at: usize, message: impl Into<String>) {
-        let Some(mistake) = self.locate(at, (false, true), message.into()) else { return };
-        // A policy is compiled once for each distinct `after` delay, so the same mistake can be found
-        // repeatedly.
-        if !self.found.contains(&mistake) {
-            self.found.push(mistake);
-        }
+        self.found.extend(self.locate(at, (false, true), message.into()));
     }
 
     /// Returns the byte offset of the first occurrence of `needle` in the file.
@@ -93,13 +91,16 @@ impl<'a> Diagnostics<'a> {
         self.error((text.start + quotes + within).min(text.end), message);
     }
 
-    /// Builds a diagnostic at byte offset `at`, unless `DIAGNOSTICS_MAX` suppresses it.
+    /// Builds a diagnostic at byte offset `at`, unless it is a duplicate or is suppressed.
     fn locate(
         &self,
         at: usize,
         (is_error, is_mistake): (bool, bool),
         mut message: String,
     ) -> Option<Diagnostic> {
+        if at >= PLACEHOLDER.start {
+            return None;
+        }
         if let Some(excess) = self.found.get(DIAGNOSTICS_MAX..) {
             if excess.iter().any(|found| (found.is_error, found.is_mistake) == (is_error, is_mistake)) {
                 return None;
@@ -108,14 +109,16 @@ impl<'a> Diagnostics<'a> {
         }
         let before = &self.text.as_bytes()[..at.min(self.text.len())];
         let line_start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
-        Some(Diagnostic {
+        let diagnostic = Diagnostic {
             file: self.file.to_string(),
             line: 1 + before.iter().filter(|byte| **byte == b'\n').count(),
             column: 1 + String::from_utf8_lossy(&before[line_start..]).chars().count(),
             is_error,
             is_mistake,
             message,
-        })
+        };
+        // A policy is compiled once for each distinct `after` delay, so a problem can be found repeatedly.
+        (!(is_error || is_mistake) || !self.found.contains(&diagnostic)).then_some(diagnostic)
     }
 }
 

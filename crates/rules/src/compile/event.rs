@@ -83,10 +83,10 @@ impl PolicyCompiler<'_> {
         event.table.label = definition.label.as_ref().map(|_| label_columns[0]);
         let named = |column: &usize| (table.columns[*column].name.to_ascii_lowercase(), *column);
         event.table.label_columns = label_columns.iter().map(named).collect();
-        event.table.fraud =
-            definition.fraud.clone().unwrap_or_else(|| DEFAULT_FRAUD_LABELS.map(str::to_string).to_vec());
+        self.fraud_labels(definition, table, &mut event.table);
         event.table.money = self.money(&event, definition.money.as_ref());
         if let Some(identity) = &definition.id {
+            event.table.has_global_ids = definition.global_ids;
             let column = self.column(table, identity)?;
             event.table.id = given.iter().position(|known| *known == column);
             if event.table.id.is_none() {
@@ -94,10 +94,41 @@ impl PolicyCompiler<'_> {
                 self.diagnostics.error(identity.span().start, message);
             }
         }
+        event.table.unknown_fields = definition.unknown_fields;
+        self.tokens(&mut event.table);
+        self.computed_inputs(definition, table, &mut event.table)?;
         event.table.column_sources = self.column_sources(table, &event, &output, at, |column| {
             column == time || event.table.label == Some(column)
         });
         Some(event)
+    }
+
+    /// Reports the remaining unknown columns of an invalid `[event]`, and returns an event with the columns
+    /// of its table, against which the policy's expressions can still be checked.
+    pub(super) fn substitute_event(&mut self, definition: &EventDefinition) -> Option<EventColumns> {
+        let (policy, (id, time)) =
+            (self.definition, super::recovery::likely_history(self.context.catalog, definition)?);
+        let table = self.context.catalog.table(id);
+        self.is_incomplete = true;
+        self.invalid_names.push(table.name.to_ascii_lowercase());
+        let optional = [&definition.id, &definition.label, &definition.money].into_iter().flatten();
+        for name in [&definition.time].into_iter().chain(optional).chain(&definition.later) {
+            self.column(table, name);
+        }
+        let body = policy.http.as_ref().and_then(|http| http.body.as_ref());
+        let inputs = body.or(policy.kafka.as_ref().and_then(|kafka| kafka.record.as_ref()));
+        for (name, input) in
+            inputs.iter().flat_map(|inputs| &inputs.0).filter(|(name, _)| !policy.is_source_field(name))
+        {
+            self.column(table, &Spanned::new(input.span(), name.clone()));
+        }
+        self.decision_columns(table, &definition.columns);
+        let defined =
+            policy.lets.0.iter().chain(&policy.features.0).filter(|(name, text)| name != text.get_ref());
+        let defined = defined.map(|(name, _)| name).chain(policy.models.0.iter().map(|(name, _)| name));
+        let hidden = Vec::from_iter(defined.filter_map(|name| table.column(name)));
+        let given = Vec::from_iter((0..table.visible().len()).filter(|column| !hidden.contains(column)));
+        Some(values(table, id, &given, time))
     }
 
     /// Compiles `time_mode`, `max_age` and `max_ahead`. `time` is the index of the event's time column.
@@ -128,6 +159,26 @@ impl PolicyCompiler<'_> {
             mode,
             max_age_us: duration(max_age).unwrap_or(default.max_age_us.min(ttl_us)),
             max_ahead_us: duration(max_ahead).unwrap_or(default.max_ahead_us),
+        }
+    }
+
+    /// Sets the labels that count as fraud. For a BOOLEAN label column, the default is `true`.
+    fn fraud_labels(&mut self, definition: &EventDefinition, table: &TableDef, event: &mut EventTable) {
+        let is_boolean = event.label.is_some_and(|column| table.columns[column].column_type == Type::Boolean);
+        let Some(label) = definition.label.as_ref().filter(|_| is_boolean) else {
+            event.fraud =
+                definition.fraud.clone().unwrap_or_else(|| DEFAULT_FRAUD_LABELS.map(str::to_string).to_vec());
+            return;
+        };
+        let mut truths =
+            definition.fraud.iter().flatten().map(|text| tollgate_schema::value::parse_boolean(text));
+        let first = truths.next().unwrap_or(Some(true));
+        event.boolean_fraud = first.filter(|_| truths.all(|truth| truth == first));
+        event.fraud = event.boolean_fraud.iter().map(bool::to_string).collect();
+        if event.fraud.is_empty() {
+            let message =
+                format!("{} is a BOOLEAN; set `fraud` to [\"true\"] or [\"false\"]", label.get_ref());
+            self.diagnostics.error(label.span().start, message);
         }
     }
 
@@ -174,30 +225,22 @@ impl PolicyCompiler<'_> {
         column
     }
 
-    /// Resolves the columns that are explicitly mapped to decision fields.
+    /// Resolves the columns that are explicitly mapped to decision fields or expressions.
     fn decision_columns(
         &mut self,
         table: &TableDef,
         columns: &Members<Spanned<String>>,
     ) -> Option<Vec<(usize, OutputField)>> {
-        let mut output = Vec::new();
-        for (name, source) in &columns.0 {
-            let column = self.column(table, &Spanned::new(source.span(), name.clone()))?;
-            let known =
-                OutputField::NAMES.into_iter().filter(|(_, output)| *output != OutputField::ReplyMillis);
-            let Some((_, field)) = known.clone().find(|(name, _)| name == source.get_ref()) else {
-                let hint = did_you_mean(source.get_ref(), known.map(|(name, _)| name));
-                let message = format!("unknown decision field '{}'{hint}", source.get_ref());
-                self.diagnostics.error(source.span().start, message);
-                return None;
-            };
-            output.push((column, field));
-        }
-        Some(output)
+        let resolve = |(name, text): &(String, Spanned<String>)| {
+            let column = self.column(table, &Spanned::new(text.span(), name.clone()))?;
+            Some((column, self.column_field(table, column, text)))
+        };
+        Vec::from_iter(columns.0.iter().map(resolve)).into_iter().collect()
     }
 
     /// Returns the columns that callers supply, in parameter order. They come from `[http.body]` or else from
-    /// `record` in `[kafka]`. The default is all columns except decision fields and labels.
+    /// `record` in `[kafka]`. The default is all columns except decision fields and labels. The columns of
+    /// `[event.inputs]` are always included.
     fn given_columns(
         &mut self,
         table: &TableDef,
@@ -209,6 +252,9 @@ impl PolicyCompiler<'_> {
         let mut given = Vec::new();
         if let Some(inputs) = body.or(record) {
             for (name, input) in &inputs.0 {
+                if table.column(name).is_none() && self.definition.is_source_field(name) {
+                    continue;
+                }
                 given.push(self.column(table, &Spanned::new(input.span(), name.clone()))?);
             }
         } else {
@@ -221,6 +267,14 @@ impl PolicyCompiler<'_> {
                 (0..table.visible().len())
                     .filter(|column| !is_output(*column) && !label_columns.contains(column)),
             );
+        }
+        for (name, input) in self.definition.event.iter().flat_map(|event| &event.inputs.0) {
+            let column = self.column(table, &Spanned::new(input.span(), name.clone()))?;
+            if label_columns.contains(&column) || output.iter().any(|(known, _)| *known == column) {
+                let message = format!("{name} is set by a label or by [event.columns]; use another column");
+                self.diagnostics.error(input.span().start, message);
+            }
+            given.extend((!given.contains(&column)).then_some(column));
         }
         let home = table.partition_column.expect("the table is partitioned");
         if !given.contains(&home) {
@@ -237,7 +291,9 @@ impl PolicyCompiler<'_> {
     fn check_inputs(&mut self, table: &TableDef, given: &[usize]) {
         let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
         for (name, input) in record.iter().flat_map(|record| &record.0) {
-            if !table.column(name).is_some_and(|column| given.contains(&column)) {
+            if !table.column(name).is_some_and(|column| given.contains(&column))
+                && !self.definition.is_source_field(name)
+            {
                 let message = format!("column {name} is not listed in [http.body]");
                 self.diagnostics.error(input.span().start, message);
             }
@@ -261,9 +317,10 @@ impl PolicyCompiler<'_> {
                 .map(|(_, output)| ColumnSource::Output(*output));
             let value = event.table.names.iter().position(|name| name.eq_ignore_ascii_case(&column.name));
             let by_name = || IMPLICIT_OUTPUTS.into_iter().find(|(name, _)| *name == column.name);
-            let source = explicit
-                .or(value.map(ColumnSource::Value))
-                .or_else(|| by_name().map(|(_, output)| ColumnSource::Output(output)));
+            let source = explicit.or(value.map(ColumnSource::Value)).or_else(|| {
+                self.field_by_name(table, position, by_name().map(|(_, output)| output))
+                    .map(ColumnSource::Output)
+            });
             if source.is_none() && !column.nullable && !column.has_default() && !is_optional(position) {
                 let (name, column) = (&table.name, &column.name);
                 let message = format!(
@@ -271,7 +328,7 @@ impl PolicyCompiler<'_> {
                      supply it, or map it to a decision field, for example {}",
                     example_mapping(&column.to_ascii_lowercase())
                 );
-                self.diagnostics.error(at, message);
+                self.report_absence(at, message);
             }
             column_sources.push(source.unwrap_or(ColumnSource::Default));
         }
@@ -298,6 +355,7 @@ impl PolicyCompiler<'_> {
         let events = catalog.table(event.table.table);
         for (column, source) in events.visible().iter().zip(&event.table.column_sources) {
             if let (ColumnSource::Output(field), Some(position)) = (source, table.column(&column.name))
+                && !matches!(field, OutputField::Computed(..))
                 && output.iter().all(|(known, _)| *known != position)
             {
                 output.push((position, *field));
@@ -309,7 +367,7 @@ impl PolicyCompiler<'_> {
     /// Returns the location of each parameter in a message.
     pub(super) fn inputs(&mut self, event: &EventColumns, declared: Option<&Inputs>) -> Vec<Input> {
         let mut inputs = Vec::new();
-        for parameter in &event.table.parameters {
+        for parameter in event.table.fields() {
             let has_name = |(name, _): &&(String, _)| name.eq_ignore_ascii_case(&parameter.name);
             let declared = declared.and_then(|declared| declared.0.iter().find(has_name));
             let Some((_, definition)) = declared else {
@@ -337,23 +395,39 @@ impl PolicyCompiler<'_> {
 
     /// Sets the parameter bounds. Bounds declared for HTTP or Kafka apply to all protocols.
     pub(super) fn apply_bounds(&mut self, event: &mut EventColumns) {
-        let body = self.definition.http.as_ref().and_then(|http| http.body.as_ref());
-        let record = self.definition.kafka.as_ref().and_then(|kafka| kafka.record.as_ref());
-        for (parameter, bounds) in event.table.parameters.iter().zip(&mut event.table.bounds) {
-            let inputs = body.iter().chain(&record).flat_map(|inputs| &inputs.0);
+        let (definition, EventTable { parameters, bounds, inputs, .. }) = (self.definition, &mut event.table);
+        let mut all = Vec::from_iter(parameters.iter().zip(bounds));
+        if let Some(inputs) = inputs {
+            for (slot, source) in (parameters.len()..).zip(&mut inputs.sources) {
+                let field = inputs.slots.iter().position(|it| *it == slot).expect("callers send all sources");
+                all.push((&inputs.fields[field], &mut source.bounds));
+            }
+        }
+        for (parameter, bounds) in all {
+            let inputs =
+                definition.event.iter().flat_map(|event| &event.inputs.0).chain(definition.mappings());
             for (_, input) in inputs.filter(|(name, _)| name.eq_ignore_ascii_case(&parameter.name)) {
-                let (at, InputDefinition { above, below, .. }) = (input.span().start, &input.get_ref().0);
-                if above.or(*below).is_none() {
+                let (at, InputDefinition { above, at_least, below, .. }) =
+                    (input.span().start, &input.get_ref().0);
+                if above.or(*at_least).or(*below).is_none() {
                     continue;
                 }
-                *bounds = InputBounds { above: bounds.above.or(*above), below: bounds.below.or(*below) };
-                if matches!(parameter.column_type, Type::Varchar { .. } | Type::Varbinary { .. }) {
+                *bounds = InputBounds {
+                    above: bounds.above.or(*above),
+                    at_least: bounds.at_least.or(*at_least),
+                    below: bounds.below.or(*below),
+                };
+                if matches!(
+                    parameter.column_type,
+                    Type::Varchar { .. } | Type::Varbinary { .. } | Type::Boolean | Type::Uuid
+                ) {
                     self.diagnostics
                         .error(at, format!("{} is not numeric and cannot have bounds", parameter.name));
                     break;
-                } else if bounds.above.zip(bounds.below).is_some_and(|(above, below)| above >= below) {
+                } else if bounds.below.is_some() && bounds.above.max(bounds.at_least) >= bounds.below {
+                    let key = if bounds.above >= bounds.below { "above" } else { "at_least" };
                     let message =
-                        format!("invalid bounds for {}: `above` must be less than `below`", parameter.name);
+                        format!("invalid bounds for {}: `{key}` must be less than `below`", parameter.name);
                     self.diagnostics.error(at, message);
                 }
             }

@@ -187,9 +187,14 @@ impl PolicyCompiler<'_> {
     fn check_initial_entries(&mut self, event: &EventColumns) {
         for (_, list) in &self.definition.lists.0 {
             let (at, list) = (list.span().start, &list.get_ref().0);
-            let Some(number_type) = event.table.number_type(&list.of) else { continue };
+            let number_type = event.table.number_type(&list.of);
+            let normalizer = event.table.normalizer(&list.of);
             for entry in &list.first {
-                match list.matching.typed_entry(entry, Some(number_type)) {
+                let normalized = normalizer.apply(entry);
+                if number_type.is_none() && (normalized == *entry || list.matching == Matching::Network) {
+                    continue;
+                }
+                match list.matching.typed_entry(&normalized, number_type) {
                     Ok(canonical) if list.matching.entry(entry).as_ref() == Ok(&canonical) => {}
                     Ok(canonical) => self
                         .diagnostics

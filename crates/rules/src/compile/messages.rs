@@ -13,14 +13,8 @@ use tollgate_schema::{suggest::did_you_mean, types::Type, value::Value};
 use toml::Spanned;
 
 impl PolicyCompiler<'_> {
-    /// Sets the event's tokenized columns and the format of each endpoint.
-    pub(super) fn messages(
-        &mut self,
-        event: &mut EventTable,
-        mut http: Option<&mut HttpEndpoint>,
-        kafka: Option<&mut KafkaEndpoint>,
-        actions: &[(String, Outcome)],
-    ) {
+    /// Sets the event's tokenized columns.
+    pub(super) fn tokens(&mut self, event: &mut EventTable) {
         let definition = self.definition;
         for name in definition.event.iter().flat_map(|event| &event.tokens) {
             match token_position(event, name.get_ref(), definition.asked_by.is_some()) {
@@ -28,6 +22,17 @@ impl PolicyCompiler<'_> {
                 Err(message) => self.diagnostics.error(name.span().start, message),
             }
         }
+    }
+
+    /// Sets the format of each endpoint.
+    pub(super) fn messages(
+        &mut self,
+        event: &EventTable,
+        mut http: Option<&mut HttpEndpoint>,
+        kafka: Option<&mut KafkaEndpoint>,
+        actions: &[(String, Outcome)],
+    ) {
+        let definition = self.definition;
         if !self.is_synchronous() {
             return;
         }
@@ -121,14 +126,14 @@ impl PolicyCompiler<'_> {
     fn check_endpoint(&mut self, event: &EventTable, format: &Format, inputs: &[Input], at: usize) {
         // An invalid input was already reported, and the remaining ones no longer line up with the
         // parameters.
-        if inputs.len() != event.parameters.len() {
+        if inputs.len() != event.fields().len() {
             return;
         }
         if !matches!(format, Format::Json) && event.id.is_none_or(|id| event.parameters[id].nullable) {
             let message = "ISO messages can be retransmitted; set id in [event] to a NOT NULL column";
             self.diagnostics.error(at, message);
         }
-        for (position, name) in event.names.iter().enumerate().take(inputs.len()) {
+        for (position, name) in event.fields().iter().map(|field| &field.name).enumerate() {
             if let Err(message) = check_input(event, format, inputs, position) {
                 self.diagnostics.error(at, format!("{name}: {message}"));
             }
@@ -139,8 +144,10 @@ impl PolicyCompiler<'_> {
 fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: usize) -> Result<(), String> {
     let input = &inputs[position];
     let is_whole = !matches!(input.conversion, Conversion::Given | Conversion::Bin);
-    let is_tokenized_field = event.tokens.iter().any(|token| inputs[*token].path == input.path);
-    if is_tokenized_field && is_whole && !event.tokens.contains(&position) {
+    let is_tokenized_field =
+        (0..inputs.len()).any(|other| event.is_secret_field(other) && inputs[other].path == input.path);
+    let (field, is_secret) = (&event.fields()[position], event.is_secret_field(position));
+    if is_tokenized_field && is_whole && !is_secret {
         return Err(format!(
             "this column would store '{}' in plaintext; add it to tokens in [event]",
             input.member()
@@ -151,10 +158,10 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
         _ if is_whole && input.conversion != Conversion::Value => {
             Err("seconds(…) and milliseconds(…) are supported only for JSON".to_string())
         }
-        Format::Iso8583(_) if event.parameters[position].column_type == Type::Timestamp => {
+        Format::Iso8583(_) if field.column_type == Type::Timestamp => {
             Err("ISO 8583 timestamps have no year; omit this column to use the decision time".to_string())
         }
-        Format::Iso8583(_) => iso8583::check_input(input),
+        Format::Iso8583(_) => iso8583::check_input(input, is_secret && !event.is_token(&field.name)),
         Format::Iso20022 => iso20022::check_input(input),
     }
 }

@@ -4,16 +4,21 @@
 mod actions;
 mod amounts;
 pub(crate) mod compiled_catalog;
+mod computed_inputs;
 mod context;
 pub mod costs;
 pub(crate) mod decision_table;
 pub(crate) mod definition;
 pub(crate) mod diagnostic;
 mod event;
+mod features;
+mod import_defaults;
+mod labels;
 mod lints;
 mod messages;
 mod models;
 pub mod pack_schema;
+pub mod recovery;
 mod rules;
 mod scoring;
 pub mod shadow;
@@ -22,17 +27,18 @@ mod timing;
 pub(super) mod validate;
 
 pub(crate) use actions::misspelled_keyword;
+pub use actions::past_action;
 pub use models::model_files;
 
 use crate::{
     compile::{
         definition::{HttpDefinition, PolicyDefinition},
-        diagnostic::{Diagnostic, Diagnostics, toml_error_message},
+        diagnostic::{Diagnostic, Diagnostics},
     },
     is_attachment,
     model::{
-        DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Outputs,
-        Policy, PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_other_partitions,
+        DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Policy,
+        PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_other_partitions,
         rule_positions,
     },
     runtime::guards,
@@ -44,11 +50,7 @@ use rustc_hash::FxBuildHasher;
 use std::hash::BuildHasher;
 pub use timing::parse_duration_us;
 use tollgate_cel::{Compiler, budget};
-use tollgate_schema::{
-    catalog::{Catalog, PackDef},
-    suggest::did_you_mean,
-};
-use toml::Spanned;
+use tollgate_schema::catalog::{Catalog, PackDef};
 
 /// The policies of a pack.
 #[derive(Debug)]
@@ -107,25 +109,22 @@ pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Di
 
 fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Diagnostic>> {
     let mut found = Vec::new();
-    let mut definitions = Vec::new();
+    let (mut definitions, mut invalid_names) = (Vec::new(), Vec::new());
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
-        match toml::from_str::<PolicyDefinition>(text) {
-            Ok(definition) => definitions.push((file, text, definition)),
-            Err(error) => {
-                let at = error.span().map_or(0, |span| span.start);
-                Diagnostics::new(file, text, &mut found).error(at, toml_error_message(text, &error));
-            }
-        }
+        let parsed = recovery::parse::<PolicyDefinition>(file, text, &mut found);
+        definitions.extend(parsed.value.map(|policy| (file, text, policy, !parsed.discarded.is_empty())));
+        invalid_names.extend(parsed.discarded);
     }
     if definitions.is_empty() && found.is_empty() {
         let file = pack.files.first().map_or("", |(name, _)| name);
         Diagnostics::new(file, "", &mut found)
             .error(0, "the pack has no policy; add a .toml file with `policy = …`");
     }
-    let context = CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy)| policy));
+    let context =
+        CompileContext::new(catalog, pack, definitions.iter().map(|(_, _, policy, _)| policy), invalid_names);
     let ruleset = ruleset(pack);
     let mut policies: Vec<Policy> = Vec::new();
-    for (file, text, definition) in &definitions {
+    for (file, text, definition, is_incomplete) in &definitions {
         let mut diagnostics = Diagnostics::new(file, text, &mut found);
         let name = &definition.policy;
         if policies.iter().any(|known| known.id.name == *name.get_ref()) {
@@ -141,8 +140,16 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
                 format!("path {} is used by two policies in the pack", path.get_ref()),
             );
         }
-        let compiled = PolicyCompiler { context: &context, definition, diagnostics, delay_us: None }
-            .compile_with_follow_ups(ruleset);
+        let compiled = PolicyCompiler {
+            context: &context,
+            definition,
+            diagnostics,
+            delay_us: None,
+            pending: Vec::new(),
+            invalid_names: Vec::new(),
+            is_incomplete: *is_incomplete,
+        }
+        .compile_with_follow_ups(ruleset);
         policies.extend(compiled);
     }
     amounts::apply_default_bounds(catalog, &mut policies);
@@ -150,6 +157,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
     guards::attach(pack, &mut policies);
     found.extend(shadow::attach(catalog, pack, &mut policies));
     if found.iter().any(|diagnostic| diagnostic.is_error) {
+        recovery::remove_consequences(&mut found);
         return Err(found);
     }
     Ok(CompiledPack { ruleset, policies, warnings: found })
@@ -227,6 +235,11 @@ struct PolicyCompiler<'a> {
     diagnostics: Diagnostics<'a>,
     /// The delay of the rules being compiled, or `None` for the rules that run immediately.
     delay_us: Option<i64>,
+    pending: Vec<features::PendingOutput>,
+    /// The entities and histories that are undefined because of an error.
+    invalid_names: Vec<String>,
+    /// Whether an error has left a part of the policy undefined. Its expressions are still checked.
+    is_incomplete: bool,
 }
 
 impl PolicyCompiler<'_> {
@@ -241,37 +254,37 @@ impl PolicyCompiler<'_> {
 
     /// Compiles the policy. Returns `None` after reporting an error that prevents further checks.
     fn compile(&mut self, ruleset: Ruleset) -> Option<Policy> {
+        self.pending.clear();
         let mut event = match &self.definition.event {
-            Some(event) => self.event(event)?,
+            Some(event) => self.event(event).or_else(|| self.substitute_event(event))?,
             None => self.scheduled_event()?,
         };
         self.check_ledgers();
         self.check_lists();
-        let entities = self.entities(&event)?;
+        let entities = self.entities(&event);
+        let mut outputs = self.outputs(&event);
         let mut compiler = Compiler::new(self.names(&event, &entities));
-        for (name, text) in self.used_definitions(&self.definition.lets) {
-            if let Err(error) = compiler.define(name, text.get_ref()) {
-                self.diagnostics.error_in_text(text.span(), error.at, error.message);
-            }
-        }
-        self.models(&mut compiler);
+        let features = self.named_expressions(&mut compiler);
         let groups = self.groups();
         let mut rules = self.rules(&mut compiler, &groups);
-        let scoring = self.scoring(&rules, &groups);
+        let scoring = self.scoring(&mut compiler, &rules, &groups);
+        let computed = self.computed_outputs(&mut compiler, &mut outputs);
+        if self.is_incomplete {
+            return None;
+        }
         let program = compiler.finish();
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
-        let response = self.response(&event, scoring.is_some());
         self.apply_bounds(&mut event);
         let entities = self.paths(&event, entities, &program)?;
         let otherwise_side_effects = self.side_effects(&event, &entities, &mut rules);
         let mut effects = rules.iter().flat_map(|rule| &rule.side_effects).chain(&otherwise_side_effects);
-        let is_local =
-            effects.all(|effect| effect.is_local(&entities)) && !reads_other_partitions(&entities, &program);
+        let is_local = effects.all(|effect| effect.is_local(&entities))
+            && !reads_other_partitions(&entities, &program)
+            && !event.table.has_global_ids;
         let mut http = self.http(&event);
         let mut kafka = self.kafka(&event);
-        let publish = self.publish(&event, self.definition.publish.as_ref());
         let actions = self.actions(&rules, scoring.as_ref(), &otherwise);
-        self.messages(&mut event.table, http.as_mut(), kafka.as_mut(), &actions);
+        self.messages(&event.table, http.as_mut(), kafka.as_mut(), &actions);
         self.find_mistakes(&event, &program);
         let policy = Policy {
             id: self.id(ruleset),
@@ -283,15 +296,9 @@ impl PolicyCompiler<'_> {
                 http,
                 kafka,
             },
-            outputs: Outputs {
-                alerts: self.alerts(&event),
-                alerts_if_late: self.alerts_if_late(&event),
-                reviews_per_day: self.definition.review.as_ref().map(|review| review.a_day),
-                review_within_us: self.review_within_us(),
-                publish,
-                response,
-            },
+            outputs,
             sources: DataSources {
+                labeled: self.labeled(&entities, &program, event.table.time),
                 suppressions: self.full_name() + " suppressions",
                 system_tables: self.context.system_tables.clone(),
                 entities,
@@ -308,11 +315,14 @@ impl PolicyCompiler<'_> {
                 rule_positions: rule_positions(&rules),
                 rules,
                 program,
+                features,
+                computed,
                 scoring,
                 otherwise,
                 past_deadline: self.past_deadline(),
                 actions,
             },
+            import: self.import_defaults(&event.table),
             shadow: None,
             follow_ups: Vec::new(),
             event: event.table,
@@ -321,14 +331,26 @@ impl PolicyCompiler<'_> {
         Some(policy)
     }
 
-    /// Returns the name and source text of each `[let]` and model. A model is represented by its inputs and a
-    /// hash of its file.
+    /// Returns the name and source text of each `[let]`, feature and model. A model is represented by its
+    /// inputs and a hash of its file.
     fn definitions(&self) -> Vec<(String, String)> {
-        let lets = self.definition.lets.0.iter().map(|(name, text)| (name.clone(), text.get_ref().clone()));
+        let lets = self
+            .definition
+            .lets
+            .0
+            .iter()
+            .chain(&self.definition.features.0)
+            .map(|(name, text)| (name.clone(), text.get_ref().clone()));
         let models = self.definition.models.0.iter().map(|(name, model)| {
             let file = self.context.pack.files.iter().find(|(file, _)| file == model.file.get_ref());
-            let inputs: Vec<&str> = model.inputs.iter().map(|input| input.get_ref().as_str()).collect();
-            (name.clone(), format!("{} {}", inputs.join(", "), FxBuildHasher.hash_one(file)))
+            let file = file.map(|(file, text)| crate::model_store::as_reference(file, text));
+            let inputs: Vec<&str> =
+                self.model_inputs(model).iter().map(|input| input.get_ref().as_str()).collect();
+            let hash = match (model.class, model.missing.map(f64::to_bits)) {
+                (None, None) => FxBuildHasher.hash_one(file),
+                options => FxBuildHasher.hash_one((file, options)),
+            };
+            (name.clone(), format!("{} {hash}", inputs.join(", ")))
         });
         lets.chain(models).collect()
     }
@@ -388,34 +410,7 @@ impl PolicyCompiler<'_> {
             let members = names.map(str::to_string).into_iter().zip(output_field);
             return members.filter(|(_, output_field)| is_included(output_field)).collect();
         };
-        let mut response = Vec::new();
-        for (name, source) in &declared.0 {
-            if let Some(output_field) = self.output_field(event, source) {
-                response.push((name.clone(), output_field));
-            }
-        }
-        response
-    }
-
-    /// Resolves a decision field such as `decision.score`, or an event column.
-    fn output_field(&mut self, event: &EventColumns, source: &Spanned<String>) -> Option<OutputField> {
-        let text = source.get_ref();
-        let known = OutputField::NAMES
-            .into_iter()
-            .find(|(name, _)| name == text)
-            .map(|(_, output_field)| output_field);
-        let value = || event.table.names.iter().position(|name| name == text).map(OutputField::Value);
-        let output_field = known.or_else(value);
-        if output_field.is_none() {
-            let names = OutputField::NAMES.into_iter().map(|(name, _)| name);
-            let hint = did_you_mean(text, names.chain(event.table.names.iter().map(String::as_str)));
-            let message = format!(
-                "unknown field '{text}'; expected an event column or a decision field such as \
-                 decision.score{hint}"
-            );
-            self.diagnostics.error(source.span().start, message);
-        }
-        output_field
+        declared.0.iter().map(|(name, text)| (name.clone(), self.response_field(event, name, text))).collect()
     }
 
     fn http(&mut self, event: &EventColumns) -> Option<HttpEndpoint> {
@@ -452,4 +447,10 @@ impl PolicyCompiler<'_> {
             inputs: self.inputs(event, kafka.record.as_ref()),
         })
     }
+}
+
+/// Returns the `reason` template of each `[[rule]]` in a pack.
+pub fn reason_templates(pack: &PackDef) -> impl Iterator<Item = String> {
+    let rules = definitions_of(pack).flat_map(|(_, _, policy)| policy.rules);
+    rules.filter_map(|rule| Some(rule.reason?.into_inner()))
 }

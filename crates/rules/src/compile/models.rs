@@ -1,38 +1,61 @@
 //! Compiles the `[models]` section. A model consists of a file in the pack and an expression for each input.
 //! In rules, the model's name evaluates to its score.
 
-use super::{PolicyCompiler, definitions_of};
+use super::PolicyCompiler;
 use crate::compile::definition::ModelDefinition;
 use rustc_hash::FxHashMap;
-use std::{cell::RefCell, sync::Arc};
-use tollgate_cel::{
-    Compiler, find_file,
-    models::{self, Model},
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
 };
+use tollgate_cel::{Compiler, find_file};
+use tollgate_models::{Model, Samples, Scorer};
 use tollgate_schema::catalog::PackDef;
+use toml::Spanned;
 
 /// The maximum number of models per policy, and of model files per pack. Every model scores every event.
 const MODELS_MAX: usize = 16;
 
-/// Returns the names of the model files that a pack's policies use.
+/// The limit on the cost of checking all samples of a pack, which every compilation incurs.
+const SAMPLE_OPERATIONS_MAX: usize = 100_000_000;
+
+/// Returns the names of the model files that a pack's policies use, even if the policies have errors.
 pub fn model_files(pack: &PackDef) -> Vec<String> {
-    let models = definitions_of(pack).flat_map(|(_, _, definition)| definition.models.0);
-    models.map(|(_, model)| model.file.into_inner()).collect()
+    let policies = pack.files.iter().filter(|(name, text)| super::is_policy(name) && text.contains("models"));
+    let sections = policies.filter_map(|(_, text)| text.parse::<toml::Table>().ok()?.remove("models"));
+    let models = sections.filter_map(|section| section.as_table().cloned()).flatten();
+    models.filter_map(|(_, model)| Some(model.get("file")?.as_str()?.to_string())).collect()
 }
 
 /// A cache of parsed models, so that policies can share a file.
 #[derive(Default)]
-pub(super) struct ModelCache(RefCell<FxHashMap<String, Result<Arc<Model>, String>>>);
+pub(super) struct ModelCache {
+    parsed: RefCell<FxHashMap<String, Result<Arc<Model>, String>>>,
+    /// The operations spent on checking samples.
+    operations: Cell<usize>,
+}
 
 impl ModelCache {
+    /// Accounts for reading `bytes` of text and for scoring operations.
+    fn charge(&self, bytes: usize, operations: usize) -> Result<(), String> {
+        self.operations.set(self.operations.get() + 8 * bytes + operations);
+        if self.operations.get() > SAMPLE_OPERATIONS_MAX {
+            return Err(format!(
+                "checking the pack's samples takes over {SAMPLE_OPERATIONS_MAX} operations; use fewer rows"
+            ));
+        }
+        Ok(())
+    }
+
     fn get(&self, pack: &PackDef, file: &str) -> Result<Arc<Model>, String> {
         let (_, text) = find_file(&pack.files, file)?;
-        let mut cache = self.0.borrow_mut();
+        let mut cache = self.parsed.borrow_mut();
         if cache.len() == MODELS_MAX && !cache.contains_key(file) {
             return Err(format!("too many model files; a pack can have at most {MODELS_MAX}"));
         }
         // Truncate the error, because it may quote an arbitrarily long name from the file.
-        let read = || models::read(file, text).map(Arc::new).map_err(|error| format!("{file}: {error:.300}"));
+        let read =
+            || crate::model_store::resolve(file, text).map_err(|error| format!("{file}: {error:.300}"));
         cache.entry(file.to_string()).or_insert_with(read).clone()
     }
 }
@@ -59,28 +82,109 @@ impl PolicyCompiler<'_> {
         name: &str,
         definition: &ModelDefinition,
     ) -> Result<(), String> {
-        let file = definition.file.get_ref();
-        let model = self.context.models.get(self.context.pack, file)?;
-        if definition.inputs.len() != model.inputs {
-            let (expected, given) = (model.inputs, definition.inputs.len());
+        let LoadedModel { scorer, names, has_samples } = self.loaded_model(definition)?;
+        let (file, at) = (definition.file.get_ref(), definition.file.span().start);
+        let (kinds, texts) = (&scorer.model().inputs, self.model_inputs(definition));
+        if texts.len() != kinds.len() {
+            let (expected, given) = (kinds.len(), texts.len());
             return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {given}"));
         }
         let mut inputs = Vec::new();
-        for (position, input) in definition.inputs.iter().enumerate() {
+        for (position, (input, kind)) in texts.iter().zip(kinds).enumerate() {
             let text = input.get_ref();
-            match compiler.model_input(text) {
+            match compiler.model_input(text, *kind) {
                 Ok(input) => inputs.push(input),
+                Err(error) if definition.inputs.is_none() => {
+                    let message =
+                        format!("{file} needs a feature `{text}`, or a list of `inputs`: {}", error.message);
+                    self.diagnostics.error(at, message);
+                }
                 Err(error) => self.diagnostics.error_in_text(input.span(), error.at, error.message),
             }
             // Warn about misordered inputs. The model still produces scores for them, so the problem is easy
             // to miss.
-            let trained = model.input_names.iter().take(model.inputs).position(|name| name == text);
+            let trained = names.iter().position(|name| name.get_ref() == text);
             if let Some(trained) = trained.filter(|trained| *trained != position) {
                 let (here, there) = (position + 1, trained + 1);
                 let message = format!("`{text}` is input {here} here, but was input {there} in training");
                 self.diagnostics.warning(input.span().start, message);
             }
         }
-        compiler.define_model(name, model, &inputs).map_err(|error| error.message)
+        compiler.define_model(name, scorer.clone(), &inputs).map_err(|error| error.message)?;
+        if !has_samples && inputs.len() == texts.len() {
+            let message = format!(
+                "{file} has no samples, so its scores are not checked against the training library; write \
+                 them with X[:100].assign(score=model.predict_proba(X[:100])[:, 1]).to_csv(\"{}\", \
+                 index=False)",
+                default_samples(file)
+            );
+            self.diagnostics.warning(at, message);
+        }
+        Ok(())
     }
+
+    /// Returns a model's input expressions, which default to the names used in training.
+    pub(super) fn model_inputs<'d>(&self, definition: &'d ModelDefinition) -> &'d [Spanned<String>] {
+        let default = || self.loaded_model(definition).ok().map(|loaded| &loaded.names[..]);
+        definition.inputs.as_deref().or_else(default).unwrap_or_default()
+    }
+
+    fn loaded_model<'d>(&self, definition: &'d ModelDefinition) -> Result<&'d LoadedModel, String> {
+        definition.loaded.get_or_init(|| self.load_model(definition)).as_ref().map_err(String::clone)
+    }
+
+    fn load_model(&self, definition: &ModelDefinition) -> Result<LoadedModel, String> {
+        let (pack, cache, file) = (self.context.pack, &self.context.models, definition.file.get_ref());
+        let model = cache.get(pack, file)?;
+        let scorer = Scorer::new(model.clone(), definition.class, definition.missing);
+        let mut scorer = scorer.map_err(|error| format!("{file}: {error}"))?;
+        cache.charge(model.input_names.iter().map(String::len).sum(), 0)?;
+        let mut names = model.input_names.clone();
+        let samples_file = match &definition.samples {
+            Some(name) => Some(find_file(&pack.files, name.get_ref())?),
+            None => find_file(&pack.files, &default_samples(file)).ok(),
+        };
+        if let Some((name, text)) = samples_file {
+            cache.charge(text.len(), 0)?;
+            let samples = Samples::parse(text, &model).map_err(|error| format!("{name}: {error}"))?;
+            cache.charge(0, samples.operations(&model))?;
+            scorer = samples.verify(scorer).map_err(|error| format!("{name}: {error}"))?;
+            if !are_identifiers(&names) {
+                names = samples.names;
+            }
+        }
+        if !are_identifiers(&names) && definition.inputs.is_none() {
+            return Err(format!(
+                "{file} does not name its {} inputs with identifiers; list them in `inputs`, or in the \
+                     header of {}",
+                model.inputs.len(),
+                default_samples(file)
+            ));
+        }
+        let names = names.into_iter().map(|name| Spanned::new(definition.file.span(), name)).collect();
+        Ok(LoadedModel { scorer: scorer.into(), names, has_samples: samples_file.is_some() })
+    }
+}
+
+/// A model that has passed the check of its samples, if it has any.
+#[derive(Debug)]
+pub(super) struct LoadedModel {
+    scorer: Arc<Scorer>,
+    /// The input names used in training, located at the `file` key.
+    names: Vec<Spanned<String>>,
+    has_samples: bool,
+}
+
+fn default_samples(file: &str) -> String {
+    format!("{}.samples.csv", file.rsplit_once('.').map_or(file, |(stem, _)| stem))
+}
+
+/// Returns whether column names can serve as inputs. A name such as `0` or `a-b` is a valid expression too,
+/// but has another meaning.
+fn are_identifiers(names: &[String]) -> bool {
+    let is_identifier = |name: &String| {
+        name.starts_with(|first: char| !first.is_ascii_digit())
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+    };
+    !names.is_empty() && names.iter().all(is_identifier)
 }

@@ -26,11 +26,12 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
     if !name_errors.is_empty() {
         return Err(invalid(name_errors));
     }
-    let syntax_error = |error: DdlError| {
-        invalid(vec![Diagnostic::error_at(SCHEMA_FILE, error.line, error.column, error.message)])
-    };
+    let diagnostic =
+        |error: DdlError| Diagnostic::error_at(SCHEMA_FILE, error.line, error.column, error.message);
     let mut declared = Catalog::default();
-    let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(syntax_error)?;
+    let mut warnings = ddl::extend(&mut declared, schema_of(pack)).map_err(|_| {
+        invalid(ddl::errors(&declared, schema_of(pack)).into_iter().map(diagnostic).collect())
+    })?;
     // The schema is applied in its rendered form, so it must round-trip for these checks to hold.
     let rendered = ddl::render(&declared);
     if !ddl::parse(&rendered).is_ok_and(|reparsed| ddl::render(&reparsed) == rendered) {
@@ -42,7 +43,9 @@ pub fn declare(pack: &PackDef) -> Result<(Catalog, Vec<DdlWarning>), PackError> 
         let message = "a pack cannot declare roles, tasks or other packs; send them to the server as DDL";
         return Err(invalid(vec![Diagnostic::error_at(SCHEMA_FILE, 1, 1, message.to_string())]));
     }
-    warnings.extend(ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(syntax_error)?);
+    warnings.extend(
+        ddl::extend(&mut declared, &ddl_of_rules(pack)).map_err(|error| invalid(vec![diagnostic(error)]))?,
+    );
     if let Some(table) = declared.tables.iter().find(|table| table.is_internal()) {
         return Err(PackError::ReservedTable { pack: pack.name.clone(), table: table.name.clone() });
     }

@@ -63,23 +63,13 @@ impl PolicyCompiler<'_> {
         definition: &RuleDefinition,
     ) -> Option<Rule> {
         let when = &definition.when;
-        let condition = match compiler.condition(when.get_ref()) {
-            Ok(condition) => Some(condition),
-            Err(error) => {
-                self.diagnostics.error_in_text(when.span(), error.at, error.message);
-                None
-            }
-        };
+        let condition = self.report(when, compiler.condition(when.get_ref()));
         let group =
             definition.group.as_ref().and_then(|name| self.group(groups, name, definition.name.span().start));
         let reason = self.text(compiler, definition.reason.as_ref());
         let customer = self.text(compiler, definition.customer.as_ref());
-        let severity = definition.severity.as_ref().and_then(|severity| {
-            let compiled = compiler.value(severity.get_ref());
-            compiled
-                .map_err(|error| self.diagnostics.error_in_text(severity.span(), error.at, error.message))
-                .ok()
-        });
+        let severity =
+            definition.severity.as_ref().and_then(|text| self.report(text, compiler.value(text.get_ref())));
         self.validate_rule(definition);
         Some(Rule {
             name: definition.name.get_ref().clone(),
@@ -102,7 +92,7 @@ impl PolicyCompiler<'_> {
     /// Returns the index of a capped group. Other group names are allowed and serve only as documentation.
     fn group(&mut self, groups: &[(String, i64)], name: &str, at: usize) -> Option<usize> {
         let position = groups.iter().position(|(known, _)| known == name);
-        if self.definition.score.is_none() {
+        if self.definition.score.is_none() && !self.is_incomplete {
             self.diagnostics
                 .warning(at, format!("group {name} has no effect because the policy has no [score]"));
         } else if let (None, Some(suggestion)) =
@@ -133,7 +123,7 @@ impl PolicyCompiler<'_> {
         } else {
             return;
         };
-        self.diagnostics.error(rule.name.span().start, format!("rule {} {problem}", rule.name.get_ref()));
+        self.report_absence(rule.name.span().start, format!("rule {} {problem}", rule.name.get_ref()));
     }
 
     fn text(
@@ -142,10 +132,7 @@ impl PolicyCompiler<'_> {
         template: Option<&Spanned<String>>,
     ) -> Option<ExpressionId> {
         let template = template?;
-        let compiled = compiler.template(template.get_ref());
-        compiled
-            .map_err(|error| self.diagnostics.error_in_text(template.span(), error.at, error.message))
-            .ok()
+        self.report(template, compiler.template(template.get_ref()))
     }
 
     /// Compiles the rows of a decision table and appends them to `rules`.

@@ -1,10 +1,11 @@
-//! Compiles the `[score]` section and levels. The score of every possible point total is precomputed, so an
-//! invalid formula is detected at compile time.
+//! Compiles the `[score]` section and levels. If the score depends only on the points, it is precomputed for
+//! every possible total, so an invalid formula is detected at compile time.
 
 use super::PolicyCompiler;
-use crate::model::{Level, Rule, SCORE_MAX, Scoring};
-use tollgate_cel::{Compiler, Names, Observations, Variable};
+use crate::model::{Level, Rule, SCORE_MAX, ScoreFormula, Scoring};
+use tollgate_cel::{Compiler, ExpressionId, Names, Observations, Program, Variable};
 use tollgate_schema::{types::Type, value::Value};
+use toml::Spanned;
 
 /// The limit on total points, which bounds the size of the score table.
 const POINTS_MAX: i64 = 100_000;
@@ -12,10 +13,54 @@ const POINTS_MAX: i64 = 100_000;
 /// The default score formula.
 const DEFAULT_FORMULA: &str = "math.least(math.greatest(points, 0), 100)";
 
-impl PolicyCompiler<'_> {
-    pub(super) fn scoring(&mut self, rules: &[Rule], groups: &[(String, i64)]) -> Option<Scoring> {
+impl<'a> PolicyCompiler<'a> {
+    /// Compiles a formula that uses no name other than `points`.
+    fn points_program(&self, text: &str) -> Option<(Program, ExpressionId)> {
+        let points = Variable { name: "points".to_string(), column_type: Type::BigInt, nullable: false };
+        let mut compiler = Compiler::new(Names {
+            catalog: self.context.catalog,
+            variables: vec![points],
+            entities: Vec::new(),
+            lists: Vec::new(),
+            files: &[],
+        });
+        let value = compiler.value(text).ok()?;
+        Some((compiler.finish(), value))
+    }
+
+    /// Returns the score's `value` if it must be evaluated for each event.
+    pub(super) fn formula_text(&self) -> Option<&'a Spanned<String>> {
+        let text = self.definition.score.as_ref()?.value.as_ref();
+        text.filter(|text| self.is_synchronous() && self.points_program(text.get_ref()).is_none())
+    }
+
+    fn formula(&mut self, compiler: &mut Compiler<'_>, rules: &[Rule]) -> Option<ScoreFormula> {
+        let source = self.formula_text()?;
+        let (expression, uses_points) = self.report(source, compiler.formula(source.get_ref(), "points"))?;
+        let (at, text) = (source.span().start, source.get_ref().trim());
+        if !uses_points && rules.iter().any(|rule| rule.points != 0) {
+            self.diagnostics
+                .warning(at, "the score ignores the points of the rules; add `points` to this expression");
+        }
+        if self.definition.models.0.iter().any(|(name, _)| name == text) {
+            let message = format!(
+                "the score is an integer from 0 to 100; write `{text} * 100` if the model returns a \
+                 probability, or `int({text})` if it does not"
+            );
+            self.diagnostics.mistake(at, message);
+        }
+        Some(ScoreFormula { text: text.to_string(), expression, uses_points })
+    }
+
+    pub(super) fn scoring(
+        &mut self,
+        compiler: &mut Compiler<'_>,
+        rules: &[Rule],
+        groups: &[(String, i64)],
+    ) -> Option<Scoring> {
         let score = self.definition.score.as_ref().filter(|_| self.is_synchronous())?;
         let at = self.definition.policy.span().start;
+        let (formula, levels) = (self.formula(compiler, rules), self.levels(at));
         let sum = |sign: i64| {
             let points = rules.iter().map(|rule| rule.points).filter(|points| points.signum() == sign);
             points.fold(0i64, i64::saturating_add)
@@ -25,32 +70,18 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(at, format!("the points of all rules add up to more than {POINTS_MAX}"));
             return None;
         }
-        let (text, span) = match &score.value {
+        let (text, span) = match score.value.as_ref().filter(|_| self.formula_text().is_none()) {
             Some(value) => (value.get_ref().as_str(), value.span()),
             None => (DEFAULT_FORMULA, 0..0),
         };
-        let points = Variable { name: "points".to_string(), column_type: Type::BigInt, nullable: false };
-        let names = Names {
-            catalog: self.context.catalog,
-            variables: vec![points],
-            entities: Vec::new(),
-            lists: Vec::new(),
-            files: &[],
-        };
-        let mut compiler = Compiler::new(names);
-        let value = match compiler.value(text) {
-            Ok(value) => value,
-            Err(error) => {
-                self.diagnostics.error_in_text(span, error.at, error.message);
-                return None;
-            }
-        };
-        let (program, no_observations) = (compiler.finish(), Observations::default());
+        let ((program, value), no_observations) = (self.points_program(text)?, Observations::default());
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
         for points in points_min..=points_max {
             let score = program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok();
-            let score =
-                score.as_ref().and_then(truncate_to_integer).filter(|score| (0..=SCORE_MAX).contains(score));
+            let score = score
+                .as_ref()
+                .and_then(ScoreFormula::truncate)
+                .filter(|score| (0..=SCORE_MAX).contains(score));
             let Some(score) = score else {
                 let message = format!(
                     "the score for {points} points is not a number from 0 to 100; clamp it, for example \
@@ -62,8 +93,7 @@ impl PolicyCompiler<'_> {
             scores.push(score as i16);
         }
         let coverage_min = score.coverage.as_ref().map_or(1, |coverage| *coverage.get_ref());
-        let levels = self.levels(at)?;
-        Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels })
+        Some(Scoring { groups: groups.to_vec(), scores, points_min, coverage_min, levels: levels?, formula })
     }
 
     fn levels(&mut self, at: usize) -> Option<Vec<Level>> {
@@ -86,18 +116,9 @@ impl PolicyCompiler<'_> {
         }
         levels.sort_by_key(|level| std::cmp::Reverse(level.from));
         if levels.last().is_none_or(|lowest| lowest.from > 0) {
-            self.diagnostics.error(at, "no [[level]] starts at 0, so the lowest scores have no action");
+            self.report_absence(at, "no [[level]] starts at 0, so the lowest scores have no action");
             return None;
         }
         Some(levels)
-    }
-}
-
-/// Converts a score to an integer, discarding any fraction.
-fn truncate_to_integer(value: &Value) -> Option<i64> {
-    match value {
-        Value::Float(number) if number.is_finite() => Some(*number as i64),
-        Value::Decimal(number) => i64::try_from(number.0 / 1_000_000_000_000).ok(),
-        value => value.as_integer(),
     }
 }

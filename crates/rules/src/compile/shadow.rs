@@ -57,6 +57,13 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
                 shadow.id.name
             ));
         }
+        if let Some(columns) = shadow.event.changed_inputs(&policy.event) {
+            return error(format!(
+                "shadow policy {} computes {columns} differently, but it would see the active policy's \
+                 values; deploy the change to [event.inputs] first",
+                shadow.id.name
+            ));
+        }
         policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
         shadow.sources.lists.iter_mut().for_each(|list| list.is_provisional = true);
         // Demote these rules in the shadow too, because they would stay demoted if the shadow were deployed.

@@ -102,10 +102,11 @@ impl PolicyCompiler<'_> {
         for rule in rules {
             let Some(definition) = definitions.get(&rule.name) else { continue };
             let mut all = self.sets(event, entities, &definition.set);
-            for (name, points) in &definition.give.0 {
+            let is_valid = |name: &String| !self.context.invalid_names.contains(name);
+            for (name, points) in definition.give.0.iter().filter(|(name, _)| is_valid(name)) {
                 all.push((points.span().start, self.give(event, entities, name, Some(*points.get_ref()))));
             }
-            for name in &definition.tag {
+            for name in definition.tag.iter().filter(|name| is_valid(name.get_ref())) {
                 all.push((name.span().start, self.give(event, entities, name.get_ref(), None)));
             }
             for (name, lasts) in &definition.list.0 {

@@ -38,14 +38,15 @@ impl<'a> PolicyCompiler<'a> {
     /// Compiles the policy, plus a separate policy for each delay, so that decisions do not pay for the reads
     /// of delayed rules.
     pub(super) fn compile_with_follow_ups(mut self, ruleset: Ruleset) -> Option<Policy> {
-        let mut policy = self.compile(ruleset)?;
+        let mut policy = self.compile(ruleset);
         let mut delays = BTreeSet::new();
         for rule in &self.definition.rules {
             let Some(after) = &rule.after else { continue };
-            let (name, period_us) = (rule.name.get_ref(), policy.event.ttl.as_ref().map(|ttl| ttl.period_us));
+            let (name, event) = (rule.name.get_ref(), policy.as_ref().map(|policy| &policy.event));
+            let period_us = event.and_then(|event| event.ttl.as_ref()).map(|ttl| ttl.period_us);
             let problem = match parse_duration_us(after.get_ref()) {
                 Err(reason) => reason,
-                _ if policy.trigger.schedule.is_some() => {
+                _ if self.definition.every.is_some() => {
                     "`after` cannot be used in a policy with `every`".to_string()
                 }
                 _ if self.definition.rules.iter().filter(|other| other.name == rule.name).count() > 1 => {
@@ -54,7 +55,7 @@ impl<'a> PolicyCompiler<'a> {
                 Ok(delay_us) if period_us.is_some_and(|period_us| period_us <= delay_us) => {
                     format!(
                         "rule {name} would run after its event has expired; increase the TTL of {}",
-                        policy.event.table_name
+                        event.map_or("", |event| &event.table_name)
                     )
                 }
                 Ok(delay_us) if delays.insert(delay_us) && delays.len() > DELAYS_MAX => {
@@ -64,15 +65,13 @@ impl<'a> PolicyCompiler<'a> {
             };
             self.diagnostics.error(after.span().start, problem);
         }
-        for delay_us in delays {
-            // Stop here, or errors in the shared parts of the policy would be reported again.
-            if self.diagnostics.all().iter().any(|diagnostic| diagnostic.is_error) {
-                return None;
-            }
+        for delay_us in delays.into_iter().take(DELAYS_MAX) {
             self.delay_us = Some(delay_us);
-            policy.follow_ups.push(FollowUp { delay_us, rules: self.compile(ruleset)? });
+            if let (Some(rules), Some(policy)) = (self.compile(ruleset), &mut policy) {
+                policy.follow_ups.push(FollowUp { delay_us, rules });
+            }
         }
-        Some(policy)
+        policy
     }
 
     /// Returns whether the rules being compiled make the decision that a caller waits for.
@@ -101,7 +100,7 @@ impl<'a> PolicyCompiler<'a> {
             .collect()
     }
 
-    fn referenced_names(&self) -> BTreeSet<&'a str> {
+    fn referenced_names(&self) -> BTreeSet<&str> {
         let texts = self.current_rules().flat_map(|rule| {
             [Some(&rule.when), rule.reason.as_ref(), rule.customer.as_ref(), rule.severity.as_ref()]
         });
@@ -109,14 +108,21 @@ impl<'a> PolicyCompiler<'a> {
             |file: &String| self.definition.tables.iter().any(|table| table.file.get_ref() == file);
         let tables =
             self.context.pack.files.iter().filter(|(file, _)| self.is_synchronous() && is_table(file));
-        let texts = texts.flatten().map(Spanned::get_ref).chain(tables.map(|(_, text)| text));
+        let outputs = self.pending.iter().map(|output| &output.text).chain(self.formula_text());
+        let features = self.definition.features.0.iter().filter(|_| self.is_synchronous());
+        let texts = outputs.chain(texts.flatten()).map(Spanned::get_ref);
+        let texts = texts.chain(tables.map(|(_, text)| text)).chain(features.map(|(name, _)| name));
         let mut referenced_names: BTreeSet<&str> = texts.flat_map(|text| words(text)).collect();
+        // Policies without features may predate them, and must keep the layout of their observations.
+        let scores_all = self.is_synchronous() && !self.definition.features.0.is_empty();
         for (name, model) in self.definition.models.0.iter().rev() {
+            referenced_names.extend(scores_all.then_some(name.as_str()));
             if referenced_names.contains(name.as_str()) {
-                referenced_names.extend(model.inputs.iter().flat_map(|input| words(input.get_ref())));
+                referenced_names
+                    .extend(self.model_inputs(model).iter().flat_map(|input| words(input.get_ref())));
             }
         }
-        for (name, text) in self.definition.lets.0.iter().rev() {
+        for (name, text) in self.definition.lets.0.iter().chain(&self.definition.features.0).rev() {
             if referenced_names.contains(name.as_str()) {
                 referenced_names.extend(words(text.get_ref()));
             }
@@ -129,7 +135,7 @@ impl<'a> PolicyCompiler<'a> {
         let (catalog, policy) = (self.context.catalog, self.definition);
         let at = policy.policy.span().start;
         if policy.every.is_none() {
-            self.diagnostics.error(at, "the policy must have an [event] section or set `every`");
+            self.report_absence(at, "the policy must have an [event] section or set `every`");
             return None;
         }
         let is_called = policy.http.is_some() || policy.kafka.is_some() || policy.asked_by.is_some();
@@ -250,7 +256,7 @@ impl<'a> PolicyCompiler<'a> {
         {
             let message = "alert_if_late requires [alerts], an `id`, and a history table (no primary key, indexed by \
                  the first entity and the time)";
-            self.diagnostics.error(setting.span().start, message);
+            self.report_absence(setting.span().start, message);
         }
         true
     }

@@ -222,7 +222,15 @@ impl PolicyCompiler<'_> {
         {
             let (source_type, may_be_null) = source_requirements(policy, types, column, *source);
             let name = format!("{}.{}", table.name, column.name);
-            if may_be_null && !column.nullable {
+            if may_be_null
+                && !column.nullable
+                && matches!(source, ColumnSource::Output(OutputField::Computed(..)))
+            {
+                let message = format!(
+                    "{name} is NOT NULL, but an expression can have no value; add a DEFAULT or allow NULL"
+                );
+                self.diagnostics.mistake(at, message);
+            } else if may_be_null && !column.nullable {
                 self.diagnostics
                     .mistake(at, format!("{name} is NOT NULL, so an event without it would fail"));
             } else if let Some(source_type) = source_type.filter(|own| is_narrower(column.column_type, *own))
@@ -251,6 +259,7 @@ fn source_requirements(
             (Some(source_type), is_nullable && has_no_default && !event.now_values.contains(&value))
         }
         ColumnSource::Default => (None, !column.has_default()),
+        ColumnSource::Output(OutputField::Computed(..)) => (None, !column.has_default()),
         // Both are written in hexadecimal.
         ColumnSource::Output(OutputField::Id) => (text(32), false),
         ColumnSource::Output(OutputField::Ruleset) => (text(16), false),
@@ -276,7 +285,8 @@ pub(crate) fn ordering_time(table: &TableDef) -> Option<&str> {
 
 /// Returns whether `this` cannot represent some values of `other`.
 fn is_narrower(this: Type, other: Type) -> bool {
-    match (this, other) {
+    match (this, other.physical()) {
+        (Type::Boolean | Type::Uuid, _) => this != other,
         // A character takes up to four bytes.
         (Type::Varchar { max, in_bytes: true }, Type::Varchar { max: other, in_bytes: false }) => {
             max / 4 < other

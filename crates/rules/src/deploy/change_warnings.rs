@@ -23,9 +23,21 @@ pub fn find(policies: &Policies, after: &Policies) -> Vec<String> {
         });
     orphaned_decisions(policies, after)
         .chain(token_warnings)
+        .chain(changed_inputs(policies, after))
         .chain(state_warnings)
         .chain(ignored_initial_entries(policies, after))
         .collect()
+}
+
+fn changed_inputs(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
+    policies.iter().filter_map(|was| {
+        let columns = after.get(&was.id.pack, &was.id.name)?.event.changed_inputs(&was.event)?;
+        Some(format!(
+            "{} now computes {columns} differently: stored events and list entries keep their values, so \
+             windows, lists and retries may not match them",
+            was.id.full_name
+        ))
+    })
 }
 
 /// Returns the columns that `policies` tokenize but `others` store in plaintext, as `TABLE.column`.
@@ -132,7 +144,7 @@ fn changed_ledgers(policies: &Policies, after: &Policies) -> impl Iterator<Item 
 fn changed_lists(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
     let described = |form| match form {
         (Matching::Exact, None) => "strings".to_string(),
-        (Matching::Exact, Some(number_type)) => format!("numbers of type {number_type}"),
+        (Matching::Exact, Some(number_type)) => format!("values of type {number_type}"),
         (Matching::Prefix, _) => "prefixes".to_string(),
         (Matching::Network, _) => "networks".to_string(),
     };

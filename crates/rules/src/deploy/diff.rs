@@ -1,14 +1,12 @@
 //! Compares two versions of a pack by rule and key, ignoring formatting and comments.
 
-use crate::{TEST_SUFFIX, compile::definition::Members, hex, is_attachment};
-use ring::digest::{SHA256, digest};
+use crate::{TEST_SUFFIX, compile::definition::Members, is_attachment, model_files, model_store};
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::Hash,
 };
-use tollgate_cel::models::is_model;
 use tollgate_schema::catalog::PackDef;
 
 /// An addition, removal or change.
@@ -27,6 +25,7 @@ pub struct Difference {
 /// Returns the differences between two versions, excluding test cases and attachments.
 pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     let names: BTreeSet<&String> = before.files.iter().chain(&after.files).map(|(name, _)| name).collect();
+    let models = BTreeSet::from_iter([before, after].into_iter().flat_map(model_files));
     let mut found = Vec::new();
     for file in names.into_iter().filter(|name| !name.ends_with(TEST_SUFFIX) && !is_attachment(name)) {
         let texts = [before, after].map(|pack| pack.text(file).unwrap_or_default());
@@ -36,8 +35,8 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 table.iter().for_each(|(key, value)| flatten(key, value, &mut keys));
                 keys
             }),
-            _ if is_model(file) => {
-                texts.map(|text| summary(text).map(|it| (String::new(), it)).into_iter().collect())
+            _ if models.contains(file) => {
+                texts.map(|text| summary(file, text).map(|it| (String::new(), it)).into_iter().collect())
             }
             _ => lines(texts, file.ends_with(".csv"))
                 .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
@@ -97,10 +96,8 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
 }
 
 /// Summarizes a model file by size and hash, because a line diff would be unreadable.
-fn summary(text: &str) -> Option<String> {
-    let hash = digest(&SHA256, text.as_bytes());
-    let hash = hex(hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"));
-    (!text.is_empty()).then(|| format!("model ({} bytes as text, hash {hash})", text.len()))
+fn summary(file: &str, text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| format!("model {}", model_store::as_reference(file, text)))
 }
 
 fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) {

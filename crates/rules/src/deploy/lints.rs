@@ -168,7 +168,7 @@ fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(
 /// Warns if more points lead to a more lenient action. Suppressions, guards and overflow handling assume that
 /// points measure risk.
 fn lint_points(policy: &Policy) -> Option<String> {
-    let scoring = policy.logic.scoring.as_ref()?;
+    let scoring = policy.logic.scoring.as_ref().filter(|scoring| scoring.formula.is_none())?;
     let actions = Vec::from_iter(scoring.scores.iter().map(|score| &scoring.level((*score).into()).action));
     let strictness = |action: &str| (policy.logic.outcome(action) as u8).min(Outcome::Reject as u8);
     let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
@@ -180,7 +180,9 @@ fn lint_points(policy: &Policy) -> Option<String> {
 
 /// Returns a byte offset and a warning for each unreachable level.
 fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
-    let Some(scoring) = &policy.logic.scoring else { return Vec::new() };
+    let Some(scoring) = policy.logic.scoring.as_ref().filter(|scoring| scoring.formula.is_none()) else {
+        return Vec::new();
+    };
     let highest = i64::from(scoring.highest_score(&policy.logic.rules));
     // The compiler already reports levels above `SCORE_MAX`.
     let too_high =
@@ -374,6 +376,13 @@ fn lint_operands(
                 let advice = "in a decision table, leave the cell empty to match anything, or use in ['A', 'B'] for \
                      several values";
                 format!("the value is compared as a literal string; {advice}")
+            }
+            None if column_type == tollgate_schema::types::Type::Uuid => {
+                match convert(&text.into(), column_type) {
+                    Ok(canonical) if canonical == text.into() => continue,
+                    Ok(canonical) => format!("UUIDs are compared in canonical form; write \"{canonical}\""),
+                    Err(error) => error.to_string(),
+                }
             }
             None if convert(&Value::from(text), column_type).is_err() => {
                 format!("{text:?} is too long for {column_type}")

@@ -1,7 +1,7 @@
 //! Decodes and validates an event from the parameters of a call.
 
 use super::json_event::YEARS_US;
-use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT};
+use crate::model::{DecisionId, EventTable, NEVER_US, Trigger, UNIT_HINT, with_text_of};
 use std::ops::Range;
 use tollgate_procedures::parameter::{ParameterError, value_of};
 use tollgate_schema::{
@@ -14,11 +14,11 @@ use tollgate_schema::{
 const TIMES_US: Range<i64> = YEARS_US.start..NEVER_US;
 
 /// A decoded event.
-pub(crate) struct Event {
-    pub(crate) values: Vec<Value>,
-    pub(crate) at_us: i64,
+pub struct Event {
+    pub values: Vec<Value>,
+    pub at_us: i64,
     /// The decision ID, if the event has its own ID and can therefore be retried.
-    pub(crate) id: Option<DecisionId>,
+    pub id: Option<DecisionId>,
 }
 
 /// Reads the next parameter on the fast path, and returns whether that succeeded. The value must be non-NULL
@@ -97,6 +97,16 @@ pub(crate) fn read_event(
     }
     reader.finish()?;
     table.check_tokens(&values)?;
+    identify(table, values, now_us)
+}
+
+/// Validates the time and the ID of an event, and returns the time.
+#[inline(always)]
+pub(super) fn check_time_and_id(
+    table: &EventTable,
+    values: &mut [Value],
+    now_us: i64,
+) -> Result<i64, ParameterError> {
     if !table.is_time_given {
         values[table.time] = Value::Timestamp(now_us);
     }
@@ -107,14 +117,21 @@ pub(crate) fn read_event(
     if !TIMES_US.contains(&at_us) {
         return Err(invalid(table.time, &format!("must be within the years 1 to 9998; {UNIT_HINT}")));
     }
-    let id = match table.id.map(|id| (id, &values[id])) {
-        None | Some((_, Value::Null)) => None,
-        Some((position, Value::Varchar(text))) if text.is_empty() => {
-            return Err(invalid(position, "must not be empty because it is the event ID"));
-        }
-        Some((_, Value::Varchar(text))) => Some(event_table.decision_id(text)),
-        Some((_, other)) => Some(event_table.decision_id(&other.to_string())),
-    };
+    match table.id.filter(|id| matches!(&values[*id], Value::Varchar(text) if text.is_empty())) {
+        Some(position) => Err(invalid(position, "must not be empty because it is the event ID")),
+        None => Ok(at_us),
+    }
+}
+
+/// Determines and validates the time and the ID of an event.
+#[inline(always)]
+pub(super) fn identify(
+    table: &EventTable,
+    mut values: Vec<Value>,
+    now_us: i64,
+) -> Result<Event, ParameterError> {
+    let at_us = check_time_and_id(table, &mut values, now_us)?;
+    let id = table.id.and_then(|id| with_text_of(&values[id], |text| table.decision_id(text)));
     Ok(Event { values, at_us, id })
 }
 
@@ -125,13 +142,21 @@ fn read_value(
     position: usize,
     now_us: i64,
 ) -> Result<Value, ParameterError> {
-    let (table, parameter) = (event_table, &event_table.parameters[position]);
+    let parameter = &event_table.parameters[position];
     let invalid = |reason| ParameterError::value(&parameter.name, position, reason);
     let raw = reader.next_param()?.unwrap_or(RawParam::Omitted);
     match value_of(&raw, parameter.column_type).map_err(invalid)? {
-        Value::Null if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
-        Value::Null if parameter.nullable => Ok(table.defaults[position].clone()),
-        Value::Null => Err(invalid("must not be NULL".to_string())),
+        Value::Null => default_of(event_table, position, now_us),
         value => Ok(value),
+    }
+}
+
+/// Returns the value of a parameter that is NULL or omitted.
+#[inline]
+pub(super) fn default_of(table: &EventTable, position: usize, now_us: i64) -> Result<Value, ParameterError> {
+    match &table.parameters[position] {
+        _ if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
+        parameter if parameter.nullable => Ok(table.defaults[position].clone()),
+        parameter => Err(ParameterError::value(&parameter.name, position, "must not be NULL".to_string())),
     }
 }

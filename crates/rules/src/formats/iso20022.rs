@@ -99,6 +99,9 @@ fn find(mut element: Element<'_>, path: &[impl AsRef<str>]) -> Result<Option<Str
         if is_single && found.next().is_some() {
             return Err(DUPLICATE_ELEMENT.to_string());
         }
+        if is_single && name == "IBAN" && children(element, "Othr").next().is_some() {
+            return Err("must not be combined with Othr".to_string());
+        }
         element = child;
     }
     // A comment within an amount must not hide its last digits from the rules.

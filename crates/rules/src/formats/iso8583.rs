@@ -25,6 +25,7 @@ const RESPONSE_CODE: usize = 39;
 
 /// The fields with sensitive card data: track data, the PIN block and chip data.
 const SECRET: [usize; 5] = [35, 36, 45, 52, 55];
+const TRACKS: [usize; 3] = [35, 36, 45];
 
 impl Layout {
     fn parse(notation: &str) -> Option<Layout> {
@@ -205,13 +206,15 @@ impl Reader<'_> {
     }
 }
 
-/// Checks that an input refers to a field that exists and may be stored.
-pub(crate) fn check_input(input: &Input) -> Result<(), String> {
+/// Checks that an input refers to a field that exists and may be stored. `feeds_token` is true for a source
+/// field of a tokenized column.
+pub(crate) fn check_input(input: &Input, feeds_token: bool) -> Result<(), String> {
     let member = input.member();
     match number_of(&member) {
+        Some(number) if TRACKS.contains(&number) && feeds_token => Ok(()),
         Some(number) if SECRET.contains(&number) && input.conversion != Conversion::Given => Err(format!(
             "field {number} contains sensitive card data and cannot be stored; use given({number}) to test \
-             for its presence"
+             for its presence, or map a track to an [event.fields] entry that a tokenized column reads"
         )),
         None if !["mti", "id", "original"].contains(&member.as_str()) => {
             Err(format!("unknown ISO 8583 field '{member}'; expected 2 to 128, mti, id or original"))
@@ -240,7 +243,13 @@ impl Request<'_> {
             // The ID has the layout of field 90, so a reversal's `original` equals the ID of the reversed
             // request.
             "id" => {
-                let (trace, time, acquirer) = (self.text(11)?, self.text(7)?, self.text(32).unwrap_or(""));
+                let (trace, acquirer) = (self.text(11)?, self.text(32).unwrap_or(""));
+                // Terminals often omit the transmission time. The trace number alone would soon repeat.
+                let time = match [7, 13, 12].map(|number| self.text(number)) {
+                    [Some(sent), ..] => sent.to_string(),
+                    [_, Some(date), Some(time)] => format!("{date}{time}"),
+                    [.., time] => self.text(37).filter(|it| !it.is_empty()).or(time)?.to_string(),
+                };
                 Some(format!("{:04}{trace}{time}{acquirer:0>11}", self.mti))
             }
             "original" => {

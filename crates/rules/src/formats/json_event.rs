@@ -1,13 +1,14 @@
 //! Converts a JSON object to the parameters of a policy's procedure. Each column is read from the location
-//! given by its [`Input`]. Unused members are ignored.
+//! given by its [`Input`]. Unused members are checked by [`unknown_fields`].
 
-use crate::model::{Conversion, Input};
+use super::unknown_fields;
+use crate::model::{Conversion, Input, UnknownFields};
 use serde::{
     Deserialize, Deserializer,
     de::{MapAccess, Visitor},
 };
 use serde_json::value::RawValue;
-use std::{borrow::Cow, fmt};
+use std::{borrow::Cow, cell::Cell, fmt};
 use tollgate_procedures::{json, parameter::Parameter};
 use tollgate_schema::{
     codec::ParamWriter,
@@ -25,7 +26,7 @@ pub enum MessageError {
 }
 
 /// Appends the parameter set of an event to `out`. Missing members become NULL, which the procedure replaces
-/// with the column default.
+/// with the column default. Returns a warning if a member appears to be misspelled.
 ///
 /// # Errors
 ///
@@ -34,14 +35,30 @@ pub fn read(
     message: &[u8],
     inputs: &[Input],
     parameters: &[Parameter],
+    unknown: UnknownFields,
     out: &mut Vec<u8>,
-) -> Result<(), MessageError> {
+) -> Result<Option<MessageError>, MessageError> {
     let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
     // Validating UTF-8 once is faster than per string. `from_slice` is used only for its error position.
     let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
     let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
     let members = inputs.iter().map(|input| objects.find(&input.path).map(|found| found.map(RawValue::get)));
-    convert(members, inputs, parameters, out)
+    let converted = convert(members, inputs, parameters, out);
+    let mut warning = None;
+    let inner = objects.inner.iter().map(|(path, object)| (*path, object));
+    for (path, object) in [(&[][..], &objects.root)].into_iter().chain(inner) {
+        let has_unused = (object.used.get().count_ones() as usize) < object.members.len();
+        if has_unused && (object.lacks_member.get() || unknown == UnknownFields::Reject) {
+            let names = object.members.iter().map(|(name, _)| &**name);
+            warning = warning.or(unknown_fields::check(unknown, inputs, path, names)?);
+        }
+    }
+    match (converted, warning) {
+        (Err(MessageError::Member { member, reason }), Some(warning)) => {
+            Err(MessageError::Member { member, reason: format!("{reason} ({warning})") })
+        }
+        (converted, warning) => converted.map(|()| warning),
+    }
 }
 
 /// Like [`read`], but takes the JSON value of each input, or `None` for a missing one.
@@ -79,7 +96,7 @@ pub fn convert<'a>(
 /// The years 1 to 9999. A timestamp outside this range usually has the wrong unit.
 pub(crate) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
-fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, String> {
+pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, String> {
     let micros = |units_per_second: i64| {
         // Many systems send quoted numbers. Other column types accept them too.
         let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
@@ -151,15 +168,29 @@ impl<'a, 'p> Objects<'a, 'p> {
                 serde_json::from_str(raw.get()).map_err(|_| member_error(outer, "is not an object"))?;
             &self.inner.push_mut((outer, object)).1
         };
-        let mut found = object.0.iter().filter(|(known, _)| known == name).map(|(_, value)| *value);
+        let mut found = object.members.iter().enumerate().filter(|(_, (known, _))| known == name);
         match (found.next(), found.next()) {
             (_, Some(_)) => Err(member_error(path, "is specified more than once")),
-            (value, None) => Ok(value),
+            (Some((index, (_, value))), None) => {
+                object.used.set(object.used.get() | 1 << (index % 64));
+                Ok(Some(*value))
+            }
+            (None, None) => {
+                object.lacks_member.set(true);
+                Ok(None)
+            }
         }
     }
 }
 
-struct Object<'a>(Vec<(Cow<'a, str>, &'a RawValue)>);
+#[derive(Default)]
+struct Object<'a> {
+    members: Vec<(Cow<'a, str>, &'a RawValue)>,
+    /// A bit for each member that has been read, by its index modulo 64.
+    used: Cell<u64>,
+    /// Whether a lookup has failed.
+    lacks_member: Cell<bool>,
+}
 
 impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<'a>, D::Error> {
@@ -179,7 +210,7 @@ impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
                 Ok(members)
             }
         }
-        deserializer.deserialize_map(Members).map(Object)
+        deserializer.deserialize_map(Members).map(|members| Object { members, ..Object::default() })
     }
 }
 
@@ -205,7 +236,8 @@ mod tests {
             })
             .collect();
         let mut out = Vec::new();
-        read(message.as_bytes(), &inputs, &parameters, &mut out).map_err(|error| error.to_string())?;
+        read(message.as_bytes(), &inputs, &parameters, UnknownFields::Warn, &mut out)
+            .map_err(|error| error.to_string())?;
         let parameters = ParamReader::new(&out).expect("a parameter set");
         Ok(parameters.map(|value| value.expect("a parameter").to_value().expect("a value")).collect())
     }

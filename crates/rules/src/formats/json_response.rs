@@ -1,7 +1,9 @@
 //! Encodes the JSON response to an event, with the members and order that its policy specifies.
 
-use crate::model::{EventTable, OutputField, Outputs, iso};
-use tollgate_schema::{codec::ParamReader, value::Value};
+use crate::model::{EventTable, OutputField, Policy, RuleLogic, iso};
+use serde_json::{Map, Value as Json};
+use tollgate_cel::{Kind, Observations};
+use tollgate_schema::{codec::ParamReader, types::Type, value::Value};
 
 /// Appends the response to `out`. `values` is the result row of the policy's procedure, and `reply_ms` is the
 /// request latency.
@@ -9,9 +11,9 @@ use tollgate_schema::{codec::ParamReader, value::Value};
 /// # Panics
 ///
 /// Panics if the row has too few columns. Check it with `Outputs::has_response_columns` first.
-pub fn write_json(outputs: &Outputs, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
-    let members = outputs.response.iter().map(|(name, field)| (name.as_str(), *field));
-    write_members(members, values, reply_ms, out);
+pub fn write_json(policy: &Policy, values: &[Value], reply_ms: f64, out: &mut Vec<u8>) {
+    let members = policy.outputs.response.iter().map(|(name, field)| (name.as_str(), *field));
+    write_members(members, |field| policy.event.type_of(field) == Type::Boolean, values, reply_ms, out);
 }
 
 /// Encodes a response from the row's column names, for a policy version that is no longer available. A string
@@ -24,6 +26,7 @@ pub fn json_from_columns(names: &[String], values: &[Value]) -> Vec<u8> {
     let mut out = Vec::new();
     write_members(
         names.iter().map(String::as_str).zip(values.iter().enumerate().map(field)),
+        |_| false,
         values,
         0.0,
         &mut out,
@@ -33,6 +36,7 @@ pub fn json_from_columns(names: &[String], values: &[Value]) -> Vec<u8> {
 
 fn write_members<'a>(
     members: impl Iterator<Item = (&'a str, OutputField)>,
+    is_boolean: impl Fn(OutputField) -> bool,
     values: &[Value],
     reply_ms: f64,
     out: &mut Vec<u8>,
@@ -55,6 +59,7 @@ fn write_members<'a>(
                 out.extend_from_slice(list.as_bytes())
             }
             Value::Timestamp(micros) => write(&iso(*micros), out),
+            Value::TinyInt(number) if is_boolean(field) => write(&(*number != 0), out),
             value => write_value(value, out),
         }
     }
@@ -97,4 +102,24 @@ pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
     }
     out.push(b'}');
     out
+}
+
+/// Returns an event's features as a JSON object.
+pub(crate) fn features(
+    logic: &RuleLogic,
+    event: &[Value],
+    at_us: i64,
+    observations: &Observations,
+) -> Map<String, Json> {
+    let json = |kind, value| match value {
+        Value::Null => Json::Null,
+        Value::Float(number) => number.into(),
+        Value::Decimal(number) => number.to_f64().into(),
+        Value::Timestamp(micros) => iso(micros).into(),
+        Value::Varchar(_) | Value::Varbinary(_) => value.to_string().into(),
+        _ if kind == Kind::Bool => (value == Value::from(true)).into(),
+        _ => value.as_integer().into(),
+    };
+    let values = logic.features.iter().zip(logic.feature_values(event, at_us, observations));
+    values.map(|(feature, value)| (feature.name.clone(), json(feature.kind, value))).collect()
 }

@@ -1,19 +1,20 @@
 //! Decodes events and encodes responses: JSON, [`iso8583`], [`iso20022`] and call parameters. Card and phone
 //! numbers are tokenized here, before a call is routed. See docs/guides/bank-messages.md.
 
-pub(crate) mod event_parameters;
+pub mod event_parameters;
 pub mod iso20022;
 pub mod iso8583;
 pub mod json_event;
 pub mod json_response;
+pub mod prepare;
 pub mod tokens;
+pub mod unknown_fields;
 
 use crate::{
     formats::{json_event::MessageError, tokens::TokenKey},
-    model::{Conversion, Format, HttpEndpoint, Input, OutputField, Policy},
+    model::{Conversion, Format, HttpEndpoint, Input, OutputField, Policy, UnknownFields},
 };
 use tollgate_procedures::{
-    json,
     parameter::{Parameter, ParameterError},
     transaction::Outcome,
 };
@@ -21,7 +22,7 @@ use tollgate_schema::{codec::ParamWriter, types::Type, value::Value};
 
 /// A decoded message.
 pub struct Message<'a> {
-    /// The parameter set of each event, not yet tokenized. There is always at least one.
+    /// The parameter set of each event, not yet prepared. There is always at least one.
     pub events: Vec<Vec<u8>>,
     origin: Origin<'a>,
 }
@@ -61,7 +62,8 @@ impl Format {
     ) -> Result<Message<'a>, MessageError> {
         let mut event = Vec::new();
         let origin = match self {
-            Format::Json => json_event::read(bytes, inputs, parameters, &mut event).map(|()| Origin::Json)?,
+            Format::Json => json_event::read(bytes, inputs, parameters, UnknownFields::Ignore, &mut event)
+                .map(|_| Origin::Json)?,
             Format::Iso8583(dialect) => {
                 let request = dialect.read(bytes)?;
                 event = event_of(inputs, parameters, |_, input| Ok(request.member(&input.path[0])))?;
@@ -77,16 +79,16 @@ impl Format {
 }
 
 impl Message<'_> {
-    /// Returns the tokenized events. If there are several, all are validated up front, so that one invalid
+    /// Returns the prepared events. If there are several, all are validated up front, so that one invalid
     /// event rejects the whole message.
-    pub fn tokenized_events(
+    pub fn prepared_events(
         &self,
         policy: &Policy,
         key: Option<&TokenKey>,
         now_us: i64,
     ) -> Result<Vec<Vec<u8>>, ParameterError> {
-        let tokenized = |(event, number): (&Vec<u8>, usize)| {
-            let event = tokens::tokenize(&policy.event, &policy.trigger, key, event);
+        let prepared = |(event, number): (&Vec<u8>, usize)| {
+            let event = prepare::parameters(&policy.event, &policy.trigger, key, event);
             if self.events.len() == 1 {
                 return event;
             }
@@ -102,7 +104,7 @@ impl Message<'_> {
                     error
                 })
         };
-        self.events.iter().zip(1..).map(tokenized).collect()
+        self.events.iter().zip(1..).map(prepared).collect()
     }
 
     /// Encodes the response in the request's format. The result is empty for message types that have no
@@ -116,9 +118,9 @@ impl Message<'_> {
         let mut results = rows.iter().map(|(policy, row)| event_result(endpoint, policy, row));
         let mut out = Vec::new();
         match &self.origin {
-            Origin::Json => rows
-                .iter()
-                .for_each(|(policy, row)| json_response::write_json(&policy.outputs, row, 0.0, &mut out)),
+            Origin::Json => {
+                rows.iter().for_each(|(policy, row)| json_response::write_json(policy, row, 0.0, &mut out))
+            }
             Origin::Iso8583(request) => {
                 out.extend(results.next().iter().flat_map(|one| request.encode_response(one)))
             }
@@ -155,22 +157,31 @@ fn event_of(
     let mut writer = ParamWriter::new(&mut out);
     for (position, (input, parameter)) in inputs.iter().zip(parameters).enumerate() {
         let text = find(position, input).map_err(|reason| member_error(input.member(), reason))?;
-        let value = match (input.conversion, text.as_deref()) {
-            (Conversion::Given, text) => Ok(Value::from(text.is_some())),
-            (_, None | Some("")) if parameter.nullable => Ok(Value::Null),
-            (_, None | Some("")) => Err("is missing".to_string()),
-            (Conversion::Bin, Some(text)) => Ok(json_event::bin(text)),
-            (_, Some(text @ ("true" | "false"))) if parameter.column_type == Type::TinyInt => {
-                Ok(Value::from(text == "true"))
-            }
-            (_, Some(text)) => {
-                json::value_of(&serde_json::Value::from(text).to_string(), parameter.column_type)
-            }
-        };
+        let value = field_value(input.conversion, parameter, text.as_deref());
         writer.put_value(&value.map_err(|reason| member_error(input.member(), reason))?);
     }
     writer.finish();
     Ok(out)
+}
+
+/// Converts the text of a field to its value. An empty text counts as missing.
+pub fn field_value(
+    conversion: Conversion,
+    parameter: &Parameter,
+    text: Option<&str>,
+) -> Result<Value, String> {
+    match (conversion, text) {
+        (Conversion::Given, text) => Ok(Value::from(text.is_some())),
+        (_, None | Some("")) if parameter.nullable => Ok(Value::Null),
+        (_, None | Some("")) => Err("is missing".to_string()),
+        (Conversion::Bin, Some(text)) => Ok(json_event::bin(text)),
+        (_, Some(text @ ("true" | "false"))) if parameter.column_type == Type::TinyInt => {
+            Ok(Value::from(text == "true"))
+        }
+        (_, Some(text)) => {
+            json_event::value_of(&serde_json::Value::from(text).to_string(), conversion, parameter)
+        }
+    }
 }
 
 fn member_error(member: impl ToString, reason: impl Into<String>) -> MessageError {

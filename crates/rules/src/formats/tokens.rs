@@ -24,6 +24,8 @@ pub(crate) const SEPARATORS: [char; 7] = [' ', '+', '-', '.', '/', '(', ')'];
 /// The minimum key length. Card numbers are easy to enumerate, so tokens are only as strong as the key.
 const KEY_BYTES_MIN: usize = 32;
 
+const COMPOSITE_BYTES_MAX: usize = 1024;
+
 /// The error for a value that cannot be tokenized. It deliberately omits the value.
 pub const INVALID_NUMBER: &str =
     "must be a token or a string of 1 to 36 letters, digits, spaces and + - . / ( )";
@@ -62,12 +64,14 @@ impl TokenKey {
         if is_token(number) {
             return Some(number.to_string());
         }
-        if number.len() > TOKEN_BYTES {
+        // The parts of a key from `join_key`, such as a bank and an account, can be any text.
+        let is_composite = number.contains('|');
+        if number.len() > if is_composite { COMPOSITE_BYTES_MAX } else { TOKEN_BYTES } {
             return None;
         }
         let plain = number.replace(SEPARATORS, "").to_ascii_uppercase();
         let is_number = !plain.is_empty() && plain.bytes().all(|byte| byte.is_ascii_alphanumeric());
-        is_number.then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
+        (is_number || is_composite).then(|| format!("{TOKEN_PREFIX}{}", self.digest(&plain)))
     }
 
     /// Returns a hash that identifies the key without revealing it.
@@ -82,7 +86,7 @@ impl TokenKey {
 }
 
 /// Returns a copy of the parameter set with the values of tokenized columns replaced by tokens.
-pub fn tokenize(
+pub(super) fn tokenize(
     event_table: &EventTable,
     trigger: &Trigger,
     key: Option<&TokenKey>,

@@ -1,9 +1,10 @@
 //! The table that stores the events of a policy.
 
 use super::{
+    computed_inputs::ComputedInputs,
     event_time::{TimeBounds, TimeMode},
     ids::{DecisionId, decision_id},
-    input::InputBounds,
+    input::{InputBounds, UnknownFields},
     outputs::{ColumnSource, OutputField},
     text::is_token,
 };
@@ -11,7 +12,7 @@ use tollgate_procedures::parameter::{Parameter, ParameterError};
 use tollgate_schema::{
     catalog::{TableId, Ttl},
     types::{Type, VARCHAR_DEFAULT},
-    value::{Value, convert},
+    value::{Value, convert, parse_boolean},
 };
 
 /// The table that stores a policy's events. Indexes refer to the event's values unless noted otherwise.
@@ -19,8 +20,11 @@ use tollgate_schema::{
 pub struct EventTable {
     pub table: TableId,
     pub table_name: String,
-    /// The call parameters, in order. They are a prefix of the event's values.
+    /// The parameters of a prepared call, in order. They are a prefix of the event's values. For the
+    /// parameters that callers send, see [`EventTable::fields`].
     pub parameters: Vec<Parameter>,
+    pub(crate) inputs: Option<ComputedInputs>,
+    pub unknown_fields: UnknownFields,
     /// The bounds of each parameter.
     pub bounds: Vec<InputBounds>,
     /// The indexes of tokenized parameters.
@@ -39,17 +43,21 @@ pub struct EventTable {
     pub home: usize,
     /// The index of the event ID.
     pub id: Option<usize>,
+    /// Whether IDs are checked in all partitions even if the rules need only one.
+    pub(crate) has_global_ids: bool,
     /// The index of the table column that stores the label.
     pub label: Option<usize>,
     /// The lowercase name and table index of each column that is set after the decision.
     pub label_columns: Vec<(String, usize)>,
     /// The labels that count as fraud.
     pub fraud: Vec<String>,
+    /// The value that means fraud, if the label column is a BOOLEAN.
+    pub(crate) boolean_fraud: Option<bool>,
     /// The index of the amount that reports sum.
-    pub(crate) money: Option<usize>,
+    pub money: Option<usize>,
     /// The table's column names, parallel to `column_sources`.
     pub(crate) column_names: Vec<String>,
-    pub(crate) column_sources: Vec<ColumnSource>,
+    pub column_sources: Vec<ColumnSource>,
     /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
     pub(crate) now_values: Vec<usize>,
     pub ttl: Option<Ttl>,
@@ -63,16 +71,52 @@ impl EventTable {
         self.is_time_given && self.time_bounds.mode != TimeMode::Arrival
     }
 
+    /// Returns the indexes of the values that two copies of a historical event have in common. Values that
+    /// default to the clock or are derived from other stored values can differ.
+    pub fn identifying_values(&self) -> impl Iterator<Item = usize> {
+        let is_stable = |at: &usize| {
+            !self.now_values.contains(at) && self.assignment(*at).is_none_or(|it| !it.is_redundant)
+        };
+        (0..self.names.len()).filter(move |at| *at == self.time || is_stable(at))
+    }
+
+    /// Checks the timestamp of a historical event, which can have any age.
+    pub fn check_past_time(&self, at_us: i64, now_us: i64) -> Result<(), String> {
+        TimeBounds { mode: TimeMode::Replay, ..self.time_bounds }.resolve(at_us, now_us).map(drop)
+    }
+
+    /// Returns the name under which a file of past events can hold the original action.
+    pub fn action_column(&self) -> Option<&str> {
+        let column =
+            self.column_sources.iter().position(|it| *it == ColumnSource::Output(OutputField::Action));
+        Some(column.map_or("action", |column| &self.column_names[column]))
+            .filter(|name| self.fields().iter().all(|field| field.name != *name))
+    }
+
+    /// Returns the names of the values that a file of past events can supply.
+    pub fn file_columns(&self) -> Vec<&str> {
+        let time = self.names.get(self.time).filter(|_| !self.is_time_given);
+        let label = self.label.and(self.label_columns.first()).map(|(name, _)| name);
+        let names = self.fields().iter().map(|field| &field.name).chain(time).chain(label);
+        names.map(String::as_str).chain(self.action_column()).collect()
+    }
+
+    /// Returns whether any column stores the value of an expression in `[event.columns]` or of a feature.
+    pub fn has_computed_outputs(&self) -> bool {
+        self.column_sources.iter().any(|it| matches!(it, ColumnSource::Output(OutputField::Computed(..))))
+    }
+
     /// Returns the table column that stores a value.
-    pub(crate) fn column_of(&self, value: usize) -> Option<usize> {
+    pub fn column_of(&self, value: usize) -> Option<usize> {
         self.column_sources.iter().position(|source| *source == ColumnSource::Value(value))
     }
 
-    /// Returns the type of a numeric parameter. All integer types map to BIGINT.
+    /// Returns the type of a parameter whose values have several spellings: a number, BOOLEAN or UUID. All
+    /// integer types map to BIGINT.
     pub(crate) fn number_type(&self, name: &str) -> Option<Type> {
         let parameter = self.parameters.iter().find(|parameter| parameter.name.eq_ignore_ascii_case(name))?;
         match parameter.column_type {
-            number @ (Type::Decimal | Type::Float) => Some(number),
+            number @ (Type::Decimal | Type::Float | Type::Boolean | Type::Uuid) => Some(number),
             other => other.is_integer().then_some(Type::BigInt),
         }
     }
@@ -98,30 +142,45 @@ impl EventTable {
 
     /// Returns the decision ID for an event ID entered by a user, normalizing it first (`00ff` to `00FF`).
     pub fn decision_id_of_text(&self, text: &str) -> DecisionId {
+        let text = &*self.id.map(|id| self.normalizer(&self.names[id])).unwrap_or_default().apply(text);
         let id = self.id.and_then(|id| convert(&Value::from(text), self.parameters[id].column_type).ok());
         id.filter(|id| !id.is_null())
             .map_or_else(|| self.decision_id(text), |id| self.decision_id(&id.to_string()))
     }
 
-    pub(crate) fn type_of(&self, field: OutputField) -> Type {
+    pub fn type_of(&self, field: OutputField) -> Type {
         match field {
             OutputField::Value(value) => match self.parameters.get(value) {
                 Some(parameter) => parameter.column_type,
                 None => Type::Timestamp,
             },
+            OutputField::Computed(_, column_type) => column_type,
             OutputField::At => Type::Timestamp,
             OutputField::Score | OutputField::Coverage => Type::SmallInt,
             _ => VARCHAR_DEFAULT,
         }
     }
 
-    pub(crate) fn is_fraud(&self, label: Option<&str>) -> bool {
+    /// Returns `true` or `false` for any spelling of a BOOLEAN label, including the review verdicts `fraud`
+    /// and `genuine`. Other labels are returned unchanged.
+    pub fn canonical_label<'a>(&self, label: &'a str) -> &'a str {
+        let truth = self.boolean_fraud.and_then(|fraud| match label {
+            "fraud" => Some(fraud),
+            "genuine" => Some(!fraud),
+            _ => parse_boolean(label),
+        });
+        truth.map_or(label, |truth| if truth { "true" } else { "false" })
+    }
+
+    pub fn is_fraud(&self, label: Option<&str>) -> bool {
+        let label = label.map(|label| self.canonical_label(label));
         self.fraud.iter().any(|fraud| label.is_some_and(|label| fraud.eq_ignore_ascii_case(label)))
     }
 
     /// Returns a warning if a fraud label differs in case from the declared one: reports count it, but rules
     /// do not match it.
     pub fn label_warning(&self, label: &str) -> Option<String> {
+        let label = self.canonical_label(label);
         let declared = self.fraud.iter().find(|fraud| fraud.eq_ignore_ascii_case(label))?;
         self.fraud.iter().all(|fraud| fraud != label).then(|| {
             format!(

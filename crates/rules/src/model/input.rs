@@ -4,19 +4,23 @@
 use std::str::FromStr;
 use tollgate_schema::value::{Value, compare};
 
-/// Exclusive bounds on a numeric column. They apply to events from all protocols.
+/// The bounds on a numeric column. They apply to events from all protocols.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct InputBounds {
     pub above: Option<i64>,
+    pub at_least: Option<i64>,
     pub below: Option<i64>,
 }
 
 impl InputBounds {
     /// Defaults missing bounds to `-magnitude` and `magnitude`, unless that would contradict the other bound.
     pub fn apply_defaults(&mut self, magnitude: i64) {
-        let InputBounds { above, below } = *self;
-        self.above = above.or(Some(-magnitude).filter(|min| below.is_none_or(|below| *min < below)));
-        self.below = below.or(Some(magnitude).filter(|max| above.is_none_or(|above| above < *max)));
+        let InputBounds { above, at_least, below } = *self;
+        let lower = above.max(at_least);
+        if lower.is_none() {
+            self.above = Some(-magnitude).filter(|min| below.is_none_or(|below| *min < below));
+        }
+        self.below = below.or(Some(magnitude).filter(|max| lower.is_none_or(|lower| lower < *max)));
     }
 
     /// Checks a value against the bounds. NULL always passes.
@@ -26,7 +30,7 @@ impl InputBounds {
     /// Returns a message that states the violated bound.
     #[inline(always)]
     pub fn check(&self, value: &Value) -> Result<(), String> {
-        if self.above.is_none() && self.below.is_none() { Ok(()) } else { self.compare(value) }
+        if *self == InputBounds::default() { Ok(()) } else { self.compare(value) }
     }
 
     fn compare(&self, value: &Value) -> Result<(), String> {
@@ -37,6 +41,9 @@ impl InputBounds {
         };
         if let Some(above) = self.above.filter(|above| compare_to(above).is_some_and(|it| it.is_le())) {
             return Err(format!("must be greater than {above}"));
+        }
+        if let Some(least) = self.at_least.filter(|least| compare_to(least).is_some_and(|it| it.is_lt())) {
+            return Err(format!("must be at least {least}"));
         }
         match self.below.filter(|below| compare_to(below).is_some_and(|it| it.is_ge())) {
             Some(below) => Err(format!("must be less than {below}")),
@@ -68,6 +75,17 @@ impl FromStr for OnError {
             other => Err(format!("invalid on_error value '{other}'; expected dlq, skip or reject")),
         }
     }
+}
+
+/// The handling of message fields that a policy does not read, as set by `unknown_fields` in `[event]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum UnknownFields {
+    /// Accepts the event, but reports a field whose name resembles that of a missing field.
+    #[default]
+    Warn,
+    Reject,
+    Ignore,
 }
 
 /// The location of a column's value in a message.

@@ -1,6 +1,7 @@
 //! The rules of a policy and the meaning of their actions.
 
 use super::{
+    features::{ComputedOutput, Feature},
     rule::{Precedence, Rule, SideEffect},
     scoring::Scoring,
 };
@@ -14,6 +15,8 @@ pub struct RuleLogic {
     /// Maps the index of a condition in `program` to the index of its rule.
     pub(crate) rule_positions: Vec<u16>,
     pub program: Program,
+    pub features: Vec<Feature>,
+    pub computed: Vec<ComputedOutput>,
     pub(crate) scoring: Option<Scoring>,
     /// The action when no rule with an action matches, or no score can be computed.
     pub(crate) otherwise: String,
@@ -21,7 +24,7 @@ pub struct RuleLogic {
     pub(crate) past_deadline: String,
     /// The outcome of each action.
     pub(crate) actions: Vec<(String, Outcome)>,
-    /// The names and source texts of `[let]` definitions and models.
+    /// The names and source texts of `[let]` definitions, features and models.
     pub(crate) lets: Vec<(String, String)>,
     /// The side effects when no rule matches.
     pub(crate) otherwise_side_effects: Vec<SideEffect>,
@@ -31,6 +34,10 @@ impl RuleLogic {
     /// Returns whether any rule has an active guard.
     pub fn is_guarded(&self, now_us: i64) -> bool {
         self.rules.iter().any(|rule| rule.active_guard(now_us).is_some())
+    }
+
+    pub fn has_side_effects(&self) -> bool {
+        self.side_effects().next().is_some()
     }
 
     /// Returns all possible side effects.
@@ -46,16 +53,19 @@ impl RuleLogic {
     }
 
     pub(crate) fn reads_ledgers_of(&self, entity: usize) -> bool {
-        self.program.reads_of(self.rules.iter().map(|rule| rule.condition)).contains(&Read::Ledger(entity))
+        let values = self.value_expressions().map(|(_, expression)| expression);
+        self.program
+            .reads_of(self.rules.iter().map(|rule| rule.condition).chain(values))
+            .contains(&Read::Ledger(entity))
     }
 
-    pub(crate) fn gives_rewards(&self) -> bool {
+    pub fn gives_rewards(&self) -> bool {
         self.side_effects().any(SideEffect::is_reward)
     }
 
     /// Returns whether a rule may be *muted*, that is, suppressed for a customer or demoted by a guard.
     /// Muting must not make a decision stricter or bypass a final rule.
-    pub(crate) fn may_mute(&self, rule: &Rule) -> bool {
+    pub fn may_mute(&self, rule: &Rule) -> bool {
         let accepts = rule.action.as_ref().is_some_and(|action| self.outcome(action) == Outcome::Accept);
         let only_rewards = !self.is_adverse(rule)
             && !rule.side_effects.is_empty()
@@ -64,7 +74,7 @@ impl RuleLogic {
     }
 
     /// Returns whether a rule adds risk points or has an action that does not accept.
-    pub(crate) fn is_adverse(&self, rule: &Rule) -> bool {
+    pub fn is_adverse(&self, rule: &Rule) -> bool {
         rule.points > 0 || rule.action.as_ref().is_some_and(|action| self.outcome(action) != Outcome::Accept)
     }
 

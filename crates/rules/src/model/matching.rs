@@ -55,7 +55,7 @@ impl Matching {
 
     /// Returns the entry that a rule adds for an event value. CIDR blocks are rejected so that a caller
     /// cannot list every address by sending `0.0.0.0/0`. Long values are truncated so that they still match.
-    pub(crate) fn entry_of_event(self, value: &str) -> Option<String> {
+    pub fn entry_of_event(self, value: &str) -> Option<String> {
         let is_network = self == Matching::Network && value.contains('/');
         let cutoff = value.char_indices().nth(PREFIX_CHARACTERS_MAX).filter(|_| self == Matching::Prefix);
         let value = cutoff.map_or(clip(value), |(end, _)| &value[..end]);
@@ -70,7 +70,7 @@ impl Matching {
         };
         let number = convert(&Value::from(text.trim()), number_type).ok();
         let entry = number.and_then(|number| with_text_of(&number, str::to_string));
-        entry.ok_or_else(|| format!("invalid entry '{text}': the list holds numbers of type {number_type}"))
+        entry.ok_or_else(|| format!("invalid entry '{text}': the list holds values of type {number_type}"))
     }
 
     /// Returns whether `contains` is true for any entry that would match `value`.

@@ -2,12 +2,15 @@
 //!
 //! This module depends on the expression language, but on no other part of the rule engine.
 
+mod computed_inputs;
 mod counters;
 mod dialect;
 mod evaluation;
 mod event;
 mod event_time;
+mod features;
 mod ids;
+mod import_defaults;
 mod input;
 mod json_message;
 mod logic;
@@ -22,6 +25,8 @@ mod text;
 mod texts;
 mod trigger;
 
+pub use computed_inputs::Normalizer;
+pub(crate) use computed_inputs::{Assignment, ComputedInputs, INPUT_STEPS, SourceField};
 pub(crate) use counters::Declines;
 pub use counters::{DecisionCounters, PolicyStats};
 pub(crate) use dialect::{Content, Layout};
@@ -30,25 +35,29 @@ pub use evaluation::{Evaluation, NO_SCORE, outcome_name};
 pub(crate) use evaluation::{NO_LEVEL, ObservedEvent};
 pub use event::EventTable;
 pub(crate) use event_time::{NEVER_US, TimeBounds, TimeMode, UNIT_HINT};
+pub use features::{ComputedOutput, Feature};
 pub(crate) use ids::push_hex;
 pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
-pub use input::{Conversion, Input, InputBounds, OnError};
+pub use import_defaults::ImportDefaults;
+pub use input::{Conversion, Input, InputBounds, OnError, UnknownFields};
 pub(crate) use json_message::json_message;
 pub use logic::RuleLogic;
 pub(crate) use logic::rule_positions;
 pub use matching::{LIST_MARKER, Matching};
-pub(crate) use outputs::ColumnSource;
+pub use outputs::ColumnSource;
 pub use outputs::{OutputField, Outputs, ReviewState};
 pub use policies::{Policies, PolicyName};
-pub(crate) use policy::FollowUp;
+pub use policy::FollowUp;
 pub use policy::Policy;
 pub use rule::{Guard, Rule};
 pub(crate) use rule::{Precedence, SideEffect, in_same_table, is_before};
-pub(crate) use scoring::{GROUPS_MAX, Level, SCORE_MAX, Scoring};
-pub use sources::{DataSources, EntityPath, HistoryPath, LedgerKind, ListUse};
-pub(crate) use sources::{Ledger, ListsTable, SystemTables, reads_other_partitions};
-pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, clip, text_of, with_text_of, words};
-pub use text::{is_token, iso};
+pub(crate) use scoring::{GROUPS_MAX, Level, SCORE_MAX, ScoreFormula, Scoring};
+pub use sources::{
+    DataSources, EntityPath, HistoryPath, LabeledHistory, Ledger, LedgerKind, ListUse, SystemTables,
+};
+pub(crate) use sources::{ListsTable, reads_other_partitions};
+pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, clip, with_text_of, words};
+pub use text::{is_token, iso, text_of};
 pub(crate) use texts::TEXTS_BYTES_MAX;
 pub use texts::Texts;
 pub use trigger::{Format, HttpEndpoint, KafkaEndpoint, Schedule, SchemaFormat, Trigger, is_server_path};

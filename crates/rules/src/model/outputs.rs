@@ -1,7 +1,7 @@
 //! The outputs of a decision: response fields, stream rows and reviews.
 
 use tollgate_procedures::{system_call::message, transaction::Outcome};
-use tollgate_schema::catalog::TableId;
+use tollgate_schema::{catalog::TableId, types::Type};
 
 /// The response, streams and review queue of a policy.
 #[derive(Debug)]
@@ -9,13 +9,13 @@ pub struct Outputs {
     /// The response fields, in order.
     pub response: Vec<(String, OutputField)>,
     /// The stream that receives a row for each decision, and the sources of its columns.
-    pub(crate) publish: Option<(TableId, Vec<ColumnSource>)>,
+    pub publish: Option<(TableId, Vec<ColumnSource>)>,
     /// The stream that receives alerts, and the sources of its columns.
     pub alerts: Option<(TableId, Vec<ColumnSource>)>,
     /// Whether to alert when a late event would have changed an earlier decision.
     pub(crate) alerts_if_late: bool,
     /// The daily review capacity, or `None` if the policy has no review queue.
-    pub(crate) reviews_per_day: Option<u32>,
+    pub reviews_per_day: Option<u32>,
     /// The time from a decision until its review is due.
     pub(crate) review_within_us: i64,
 }
@@ -53,6 +53,8 @@ pub enum ColumnSource {
 pub enum OutputField {
     /// One of the event's values.
     Value(usize),
+    /// The key and type of a [`ComputedOutput`](super::ComputedOutput).
+    Computed(i64, Type),
     Id,
     At,
     Score,

@@ -66,7 +66,7 @@ impl Policies {
     }
 
     /// Returns the stored names of all ledgers in use, including suppression ledgers.
-    pub(crate) fn ledger_names(&self) -> BTreeSet<&str> {
+    pub fn ledger_names(&self) -> BTreeSet<&str> {
         self.ledgers()
             .into_keys()
             .chain(self.iter().map(|policy| policy.sources.suppressions.as_str()))

@@ -1,8 +1,8 @@
 //! A compiled policy.
 
 use super::{
-    counters::PolicyStats, event::EventTable, ids::PolicyId, logic::RuleLogic, outputs::Outputs,
-    sources::DataSources, trigger::Trigger,
+    counters::PolicyStats, event::EventTable, ids::PolicyId, import_defaults::ImportDefaults,
+    logic::RuleLogic, outputs::Outputs, sources::DataSources, trigger::Trigger,
 };
 use tollgate_cel::Operand;
 use tollgate_procedures::{parameter::partition_of, transaction::Outcome};
@@ -22,11 +22,12 @@ pub struct Policy {
     pub sources: DataSources,
     pub logic: RuleLogic,
     pub outputs: Outputs,
+    pub import: ImportDefaults,
     pub stats: PolicyStats,
     /// Another version, which evaluates every event without affecting the decision.
     pub shadow: Option<Box<Policy>>,
     /// Rules that run some time after the decision.
-    pub(crate) follow_ups: Vec<FollowUp>,
+    pub follow_ups: Vec<FollowUp>,
 }
 
 impl Policy {
@@ -35,7 +36,7 @@ impl Policy {
     }
 
     /// Returns the names of the delayed rules.
-    pub(crate) fn delayed_rule_names(&self) -> Vec<&str> {
+    pub fn delayed_rule_names(&self) -> Vec<&str> {
         self.follow_ups
             .iter()
             .flat_map(|follow_up| &follow_up.rules.logic.rules)
@@ -44,7 +45,7 @@ impl Policy {
     }
 
     /// Returns this policy, followed by the policy for each delay.
-    pub(crate) fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
+    pub fn with_follow_ups(&self) -> impl Iterator<Item = &Policy> {
         std::iter::once(self).chain(self.follow_ups.iter().map(|follow_up| &follow_up.rules))
     }
 
@@ -55,7 +56,8 @@ impl Policy {
 
     /// Parses the key of an entity.
     pub fn key(&self, entity: usize, text: &str) -> Option<Value> {
-        convert(&Value::from(text), self.sources.entities.get(entity)?.key_type)
+        let entity = self.sources.entities.get(entity)?;
+        convert(&Value::from(&*entity.normalizer.apply(text)), entity.key_type)
             .ok()
             .filter(|key| *key != Value::Null)
     }
@@ -100,7 +102,7 @@ impl Policy {
 
 /// The rules of a policy that have the same delay.
 #[derive(Debug)]
-pub(crate) struct FollowUp {
-    pub(crate) delay_us: i64,
-    pub(crate) rules: Policy,
+pub struct FollowUp {
+    pub delay_us: i64,
+    pub rules: Policy,
 }

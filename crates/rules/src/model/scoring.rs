@@ -1,7 +1,9 @@
 //! Maps the points of the matched rules to a score and a level.
 
-use super::rule::Rule;
-use std::collections::BTreeMap;
+use super::{evaluation::ObservedEvent, rule::Rule};
+use std::{borrow::Cow, collections::BTreeMap};
+use tollgate_cel::{ExpressionId, Missing, Program};
+use tollgate_schema::value::Value;
 
 pub(crate) const SCORE_MAX: i64 = 100;
 
@@ -20,6 +22,49 @@ pub(crate) struct Scoring {
     pub(crate) coverage_min: i64,
     /// The levels in descending order of threshold.
     pub(crate) levels: Vec<Level>,
+    /// If set, `scores` applies only to events for which the formula has no value.
+    pub(crate) formula: Option<ScoreFormula>,
+}
+
+/// A `value` in `[score]` that depends on more than the points.
+#[derive(Debug)]
+pub(crate) struct ScoreFormula {
+    pub(crate) text: String,
+    pub(crate) expression: ExpressionId,
+    pub(crate) uses_points: bool,
+}
+
+impl ScoreFormula {
+    /// Returns the clamped score. An overflow gives the highest score, so that a huge amount cannot avoid it.
+    #[inline(never)]
+    pub(crate) fn score(
+        &self,
+        program: &Program,
+        observed: &ObservedEvent<'_>,
+        points: i64,
+    ) -> Result<i16, Missing> {
+        let (mut event, &ObservedEvent { at_us, observations, .. }) = (Cow::from(observed.event), observed);
+        if self.uses_points {
+            event.to_mut().push(Value::BigInt(points));
+        }
+        let score = match program.value(self.expression, &event, at_us, observations) {
+            Ok(value) => ScoreFormula::truncate(&value).unwrap_or(0),
+            Err(_) if program.value_overflows(self.expression, &event, at_us, observations) => SCORE_MAX,
+            Err(missing) => return Err(missing),
+        };
+        Ok(score.clamp(0, SCORE_MAX) as i16)
+    }
+
+    /// Converts a number to the nearest `i64` toward zero.
+    pub(crate) fn truncate(value: &Value) -> Option<i64> {
+        match value {
+            Value::Float(number) if number.is_finite() => Some(*number as i64),
+            Value::Decimal(number) => {
+                Some((number.0 / 1_000_000_000_000).clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+            }
+            value => value.as_integer(),
+        }
+    }
 }
 
 #[derive(Debug)]

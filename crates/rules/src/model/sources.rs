@@ -1,6 +1,6 @@
 //! The stored data that rules read: entities, their histories, ledgers and lists.
 
-use super::{matching::Matching, text::is_token};
+use super::{computed_inputs::Normalizer, matching::Matching, text::is_token};
 use std::sync::Arc;
 use tollgate_cel::Program;
 use tollgate_procedures::{abort::Abort, builtin, transaction::Tx};
@@ -19,10 +19,12 @@ pub struct DataSources {
     pub entities: Vec<EntityPath>,
     /// The lists that rules look up, in program order.
     pub lists: Vec<ListUse>,
+    /// The histories whose labels the rules read.
+    pub labeled: Vec<LabeledHistory>,
     pub(crate) lists_table: Option<ListsTable>,
-    pub(crate) system_tables: SystemTables,
+    pub system_tables: SystemTables,
     /// The name of the ledger that stores suppressions.
-    pub(crate) suppressions: String,
+    pub suppressions: String,
 }
 
 /// The access path to an entity's rows.
@@ -33,6 +35,7 @@ pub struct EntityPath {
     pub value: usize,
     /// The type of the key column.
     pub key_type: Type,
+    pub normalizer: Normalizer,
     /// Whether the entity's rows are in the event's partition (the home partition).
     pub is_home: bool,
     /// The table with one row per entity, if any.
@@ -42,9 +45,9 @@ pub struct EntityPath {
     pub history_names: Vec<String>,
     /// Whether the key is tokenized.
     pub(crate) is_token: bool,
-    pub(crate) ledgers: Vec<Ledger>,
+    pub ledgers: Vec<Ledger>,
     /// The columns of its row that rules read, each with the hash that identifies it in a stored decision.
-    pub(crate) row_columns: Vec<(usize, i64)>,
+    pub row_columns: Vec<(usize, i64)>,
 }
 
 impl EntityPath {
@@ -66,8 +69,13 @@ impl EntityPath {
         }
     }
 
-    /// Parses a key entered by a user.
+    /// Parses and normalizes a key entered by a user.
     pub fn key(&self, text: &str) -> Result<Value, Abort> {
+        self.literal_key(&self.normalizer.apply(text))
+    }
+
+    /// Parses a key without normalizing it.
+    pub fn literal_key(&self, text: &str) -> Result<Value, Abort> {
         self.check_token(text).map_err(Abort::user)?;
         let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
         key.ok_or_else(|| {
@@ -99,6 +107,24 @@ impl HistoryPath {
         let is_scattered = table.partition_column.is_some_and(|column| column != key);
         Some(HistoryPath { table: id, index, time_offset: offset as usize, is_scattered })
     }
+}
+
+/// A history whose label columns a policy reads.
+#[derive(Debug)]
+pub struct LabeledHistory {
+    /// The indexes of the entity and its history.
+    pub(crate) source: (usize, usize),
+    pub path: HistoryPath,
+    /// The table column that holds the event ID.
+    pub(crate) id: Option<usize>,
+    /// The label columns that are read.
+    pub(crate) columns: Vec<usize>,
+    /// The names of the counters that bound the table's label times.
+    pub(crate) counters: [String; 2],
+    /// The index of the timestamp among the values of the reading event.
+    pub(crate) time: usize,
+    /// The time after that timestamp at which the rules run.
+    pub(crate) delay_us: i64,
 }
 
 /// Returns whether the rules read outside the event's partition.
@@ -143,11 +169,11 @@ pub enum LedgerKind {
 
 /// The declaration of a ledger.
 #[derive(Clone, Debug)]
-pub(crate) struct Ledger {
+pub struct Ledger {
     pub(crate) table: TableId,
     pub(crate) name: String,
     /// `pack.name`, as stored in rows.
-    pub(crate) full_name: String,
+    pub full_name: String,
     pub(crate) entity: String,
     pub(crate) kind: LedgerKind,
     pub(crate) duration_us: i64,
@@ -160,20 +186,20 @@ pub(crate) struct Ledger {
 
 /// The IDs of the system tables in a catalog.
 #[derive(Clone, Debug)]
-pub(crate) struct SystemTables(Arc<[TableId]>);
+pub struct SystemTables(Arc<[TableId]>);
 
 impl SystemTables {
-    pub(crate) fn new(catalog: &Catalog) -> SystemTables {
+    pub fn new(catalog: &Catalog) -> SystemTables {
         SystemTables(builtin::table_ids_in(catalog).into())
     }
 
     /// Maps the `ID` of a generated row type to the table's ID in the catalog.
     #[inline]
-    pub(crate) fn table_id(&self, table: TableId) -> TableId {
+    pub fn table_id(&self, table: TableId) -> TableId {
         self.0[usize::from(table)]
     }
 
-    pub(crate) fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
+    pub fn tx<'a>(&'a self, store: &'a mut Store, now_us: i64) -> Tx<'a> {
         Tx::new(store, &self.0, now_us, now_us as u64)
     }
 }

@@ -4,7 +4,7 @@ use std::{borrow::Cow, fmt::Write as _};
 use tollgate_schema::value::{Value, timestamp};
 
 /// Formats a key as system tables store it. Returns `None` for NULL.
-pub(crate) fn text_of(value: &Value) -> Option<Cow<'_, str>> {
+pub fn text_of(value: &Value) -> Option<Cow<'_, str>> {
     match value {
         Value::Varchar(text) => Some(text.into()),
         other => with_text_of(other, |text| text.to_owned().into()),

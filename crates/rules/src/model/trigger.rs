@@ -65,6 +65,7 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/streams",
     "/api/v1/decisions",
     "/api/v1/packs",
+    "/api/v1/model-files",
     "/api/v1/lists",
     "/api/v1/casework",
     "/api/v1/exports",

@@ -14,14 +14,14 @@ use tollgate_schema::value::Value;
 pub struct Buffers {
     pub(crate) event: Vec<Value>,
     /// The observations of the most recently evaluated event.
-    pub(crate) observations: Observations,
+    pub observations: Observations,
     pub(crate) observation_bytes: Vec<u8>,
     /// Always empty; only the capacity is reused.
     pub(crate) rules: Vec<Cow<'static, str>>,
     pub(crate) reasons: Texts,
     pub(crate) advice: Texts,
     /// Scratch space for formatting a cell.
-    pub(crate) text: String,
+    pub text: String,
 }
 
 thread_local! {
@@ -41,7 +41,7 @@ impl Buffers {
 
     /// Recovers the buffers that were moved into a decision.
     #[inline]
-    pub(crate) fn reclaim(&mut self, IdentifiedDecision { decision, .. }: &mut IdentifiedDecision<'_>) {
+    pub fn reclaim(&mut self, IdentifiedDecision { decision, .. }: &mut IdentifiedDecision<'_>) {
         let evaluation = &mut decision.evaluation;
         std::mem::swap(&mut self.event, &mut decision.event);
         std::mem::swap(&mut self.reasons, &mut evaluation.reasons);

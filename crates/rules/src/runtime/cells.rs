@@ -37,6 +37,7 @@ impl IdentifiedDecision<'_> {
         let text = |text: &'a Option<Cow<'_, str>>| text.as_deref().map_or(value(Value::Null), Cell::Text);
         match field {
             OutputField::Value(position) => Cell::Value(Cow::Borrowed(&self.decision.event[position])),
+            OutputField::Computed(key, column_type) => value(self.decision.computed_value(key, column_type)),
             OutputField::Id => composed(scratch, |out| push_hex(&self.id, out)),
             OutputField::At => value(Value::Timestamp(self.decision.decided_us)),
             OutputField::Score => value(evaluation.score.into()),

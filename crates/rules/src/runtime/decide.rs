@@ -54,8 +54,11 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         };
         (Kind::Multi, Code::Multi(Box::new(decide)))
     };
-    let mut procedure =
-        Procedure::new(&policy.trigger.procedure, policy.event.parameters.clone(), kind, code);
+    let mut procedure = Procedure::new(&policy.trigger.procedure, policy.event.fields().to_vec(), kind, code);
+    procedure.prepared_parameters =
+        policy.event.has_computed_inputs().then(|| policy.event.parameters.clone());
+    let result_types = policy.outputs.response_columns().map(|(_, field)| policy.event.type_of(field));
+    procedure.result_types = vec![result_types.collect()];
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
     // Mark multi-partition calls as bounded so that slow ones are not restarted. A restart would not help
@@ -96,12 +99,21 @@ pub fn fallback_response(
         DecisionExtras::default(),
         now_us,
     );
+    Ok(response_row(&policy.outputs, id, decision))
+}
+
+/// Returns the response fields of a decision that is not being stored, and so may have no ID.
+pub(super) fn response_row(
+    outputs: &Outputs,
+    id: Option<DecisionId>,
+    decision: StoredDecision<'_>,
+) -> Vec<Value> {
     let decided = IdentifiedDecision { id: id.unwrap_or_default(), decision };
     let value = |field| match field {
         OutputField::Id if id.is_none() => Value::Null,
         field => decided.output_cell(field, ListFormat::Json, &mut String::new()).into_value(),
     };
-    Ok(policy.outputs.response_columns().map(|(_, field)| value(field)).collect())
+    outputs.response_columns().map(|(_, field)| value(field)).collect()
 }
 
 /// Decides an event in a single partition. The decision is passed to `respond` by reference because it is
@@ -149,22 +161,15 @@ fn decide_multi_partition(
     buffers: &mut Buffers,
     respond: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
 ) -> Result<(), Abort> {
-    let (mut event, home) = (
-        event_parameters::read_event(
-            &policy.event,
-            &policy.trigger,
-            parameters,
-            tx.now_us(),
-            take(&mut buffers.event),
-        )?,
-        policy.event.home,
-    );
-    let Some(home) = tx.ring().partition_of_value(&event.values[home]) else {
-        let name = &policy.event.names[home];
-        return Err(ParameterError::value(name, home, "must not be NULL".to_string()).into());
-    };
-    let home = usize::from(home);
-    if let Some(stored) = check_retry(&policy.event, &mut tx.partition(home), &event)? {
+    let mut event = event_parameters::read_event(
+        &policy.event,
+        &policy.trigger,
+        parameters,
+        tx.now_us(),
+        take(&mut buffers.event),
+    )?;
+    let home = home_partition(&policy.event, tx, &event)?;
+    if let Some(stored) = check_retry_everywhere(policy, tx, home, &event)? {
         respond(&stored, &mut buffers.text);
         return Ok(());
     }
@@ -183,6 +188,18 @@ fn decide_multi_partition(
     Ok(())
 }
 
+/// Returns the partition that stores an event.
+pub(super) fn home_partition(
+    table: &EventTable,
+    tx: &MultiTx<'_>,
+    event: &Event,
+) -> Result<usize, ParameterError> {
+    let partition = tx.ring().partition_of_value(&event.values[table.home]).map(usize::from);
+    partition.ok_or_else(|| {
+        ParameterError::value(&table.names[table.home], table.home, "must not be NULL".to_string())
+    })
+}
+
 /// Returns the decision ID for a new event.
 fn id_for(sources: &DataSources, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
     event.id.unwrap_or_else(|| {
@@ -194,12 +211,25 @@ fn id_for(sources: &DataSources, tx: &mut Tx<'_>, event: &Event) -> DecisionId {
 
 /// Returns the stored decision if the event is a retry.
 #[inline]
-fn check_retry(
+pub(super) fn check_retry(
     event_table: &EventTable,
     tx: &mut Tx<'_>,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
     event.id.map_or(Ok(None), |id| previous_decision(event_table, tx, event, id))
+}
+
+/// Like [`check_retry`], but also fails if an event in another partition than `home` has the ID.
+pub(super) fn check_retry_everywhere(
+    policy: &Policy,
+    tx: &mut MultiTx<'_>,
+    home: usize,
+    event: &Event,
+) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
+    let (Some(id), stores) = (event.id, tx.stores()) else { return Ok(None) };
+    let mut partitions = (home..stores.len()).chain(0..home);
+    let found = partitions.find(|at| policy.sources.system_tables.has_decision(stores[*at], &id));
+    found.map_or(Ok(None), |at| previous_decision(&policy.event, &mut tx.partition(at), event, id))
 }
 
 fn previous_decision(
@@ -220,6 +250,8 @@ fn previous_decision(
                 // Ignore columns that were added after the original call.
                 && stored.has_column(event_table, *position)
                 && !(event_table.now_values.contains(position) && is_now())
+                // A new exchange rate must not turn a retry into a different event.
+                && event_table.assignment(*position).is_none_or(|it| !it.is_redundant)
                 // The stored time may be the arrival time instead of the one that was sent.
                 && (*position != event_table.time || event_table.uses_caller_time())
     };
@@ -229,6 +261,11 @@ fn previous_decision(
         return Err(Abort::user(format!(
             "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
         )));
+    }
+    if stored.extras.import.is_some() {
+        return Err(Abort::user(
+            "this event was imported, so it has no decision; use a backtest to evaluate it",
+        ));
     }
     stored.event = values;
     Ok(Some(Box::new(IdentifiedDecision { id, decision: stored })))
@@ -260,7 +297,7 @@ fn new_decision<'a>(
 /// Evaluates the active and shadow rules without writing. `counted` receives the indexes of the matched rules
 /// that are not muted.
 #[inline(always)]
-fn assess<'p>(
+pub(super) fn assess<'p>(
     policy: &'p Policy,
     stores: Stores<'_>,
     event: Event,
@@ -273,7 +310,10 @@ fn assess<'p>(
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
     let extras = DecisionExtras {
+        import: None,
+        labels: Vec::new(),
         muted: hits.muted.iter().map(|hit| Cow::from(&policy.logic.rules[usize::from(*hit)].name)).collect(),
+        computed: policy.logic.computed_values(&event.values, event.at_us, &buffers.observations)?,
         row_values: row_values(&policy.sources, home, &inputs),
         shadow: policy
             .shadow
@@ -288,7 +328,7 @@ fn assess<'p>(
 
 /// Evaluates a timer or scheduled run, applies its side effects, and returns whether they changed anything. A
 /// match raises an alert, except in a scheduled run that changed nothing.
-pub(crate) fn evaluate_in_background(
+pub fn evaluate_in_background(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     id: DecisionId,

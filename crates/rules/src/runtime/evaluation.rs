@@ -7,25 +7,25 @@ use crate::model::{
 };
 use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take};
-use tollgate_cel::{Observations, RuleInputs, Truth, budget};
+use tollgate_cel::{Missing, Observations, RuleInputs, Truth, budget};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::value::Value;
 
 /// The indexes of the rules that matched.
 #[derive(Default)]
-pub(crate) struct Hits {
-    pub(crate) counted: Positions,
+pub struct Hits {
+    pub counted: Positions,
     /// The matches that have no effect because the rule is suppressed or demoted.
     pub(crate) muted: Vec<u16>,
 }
 
 /// Rule indexes.
-pub(crate) type Positions = SmallVec<[u16; 24]>;
+pub type Positions = SmallVec<[u16; 24]>;
 
 /// Evaluates an event within the budget, and returns the result and the rules that matched. The observations
 /// remain in `buffers`.
 #[inline(always)]
-pub(crate) fn evaluate<'p>(
+pub fn evaluate<'p>(
     logic: &'p RuleLogic,
     event: &[Value],
     at_us: i64,
@@ -106,7 +106,12 @@ pub(crate) fn fallback<'p>(logic: &'p RuleLogic, reason: &str) -> Evaluation<'p>
 }
 
 /// Lists the first few missing values that prevented evaluation.
-fn describe_missing(logic: &RuleLogic, observed: &ObservedEvent<'_>, hits: &[u16]) -> String {
+fn describe_missing(
+    logic: &RuleLogic,
+    observed: &ObservedEvent<'_>,
+    hits: &[u16],
+    of_formula: Option<Missing>,
+) -> String {
     const NAMED_MAX: usize = 5;
     let ObservedEvent { event, at_us, observations } = *observed;
     let counts =
@@ -119,6 +124,10 @@ fn describe_missing(logic: &RuleLogic, observed: &ObservedEvent<'_>, hits: &[u16
         *out += &logic.program.missing_value(id, event, at_us, observations).expression
     });
     let mut missing: Vec<&str> = missing.iter().collect();
+    if let Some(Missing { expression }) = &of_formula {
+        missing.retain(|other| other != expression);
+        missing.insert(0, expression);
+    }
     if missing.len() > NAMED_MAX {
         missing.splice(NAMED_MAX.., ["and more"]);
     }
@@ -137,7 +146,10 @@ fn build_result<'p>(
     let Buffers { observations, reasons, advice, .. } = buffers;
     let observed = &ObservedEvent { event, at_us, observations };
     let evaluated = logic.rules.len() - unknown;
-    let coverage = (evaluated * 100 / logic.rules.len().max(1)) as i8;
+    let mut coverage = match logic.rules.len() {
+        0 => 100 * i8::from(!logic.features.is_empty() || !logic.computed.is_empty()),
+        rules => (evaluated * 100 / rules) as i8,
+    };
     let hit = || hits.iter().map(|&position| &logic.rules[usize::from(position)]);
     let text = |id| logic.program.text(id, event, at_us, observations);
     let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
@@ -156,13 +168,21 @@ fn build_result<'p>(
     let (mut score, mut level) = (None, None);
     let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&logic.otherwise);
     if let Some(scoring) = &logic.scoring {
-        let partial_score = scoring.score(hit());
+        let (mut partial_score, mut missing) = (scoring.score(hit()), None);
+        if let Some(formula) = &scoring.formula {
+            match formula.score(&logic.program, observed, scoring.points(hit())) {
+                Ok(score) => partial_score = score,
+                Err(value) => missing = Some(value),
+            }
+            // The formula counts as one more rule.
+            coverage = ((evaluated + usize::from(missing.is_none())) * 100 / (logic.rules.len() + 1)) as i8;
+        }
         let reached = scoring.level(i64::from(partial_score));
-        if i64::from(coverage) >= scoring.coverage_min {
+        if missing.is_none() && i64::from(coverage) >= scoring.coverage_min {
             (score, level, action) = (Some(partial_score), Some(Cow::from(&reached.level)), &reached.action);
         } else {
             (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
-            reasons.push(&describe_missing(logic, observed, hits));
+            reasons.push(&describe_missing(logic, observed, hits, missing));
             // A caller must not escape the matched rules by omitting values that other rules need.
             if logic.outcome(&reached.action) as u8 > logic.outcome(action) as u8 {
                 action = &reached.action;

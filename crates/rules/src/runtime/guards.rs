@@ -86,7 +86,7 @@ impl Guard {
 /// Returns the names of the rules that can be guarded: those that are new, changed or demoted, and for which
 /// `may_mute` is true. Established rules are never guarded. If they were, the spike in declines during an
 /// attack would demote the very rules that stop the attack.
-pub(crate) fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'p str> {
+pub fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTreeSet<&'p str> {
     let before = active.get(&policy.id.pack, &policy.id.name).into_iter().flat_map(|known| {
         known
             .logic
@@ -103,7 +103,7 @@ pub(crate) fn guardable_rules<'p>(policy: &'p Policy, active: &Policies) -> BTre
 }
 
 /// Returns the index and guard of each rule in `logic` that is unchanged from `other` and demoted there.
-pub(crate) fn demoted_in(logic: &RuleLogic, other: &Policy) -> Vec<(usize, Guard)> {
+pub fn demoted_in(logic: &RuleLogic, other: &Policy) -> Vec<(usize, Guard)> {
     let demoted = other.logic.rules.iter().filter(|rule| rule.is_demoted());
     demoted.filter_map(|rule| position_of_same(logic, other, rule).zip(rule.guard)).collect()
 }

@@ -1,6 +1,9 @@
 //! Reads rule inputs from the store: the rows of an event's entities, ledgers and lists.
 
-use super::buffers::with_key;
+use super::{
+    buffers::with_key,
+    label_times::{EarlierRows, LabelLogs, StoredLogs},
+};
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, clip, with_text_of};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{interrupt::Checkpoint, transaction::Tx};
@@ -45,12 +48,66 @@ pub struct StoreInputs<'a> {
     event: &'a [Value],
     now_us: i64,
     checkpoint: Checkpoint<'a>,
+    /// The histories with labels that were not yet known at the event's time. Usually empty.
+    earlier: Vec<EarlierRows>,
 }
 
 impl<'a> StoreInputs<'a> {
+    #[inline]
     pub fn new(sources: &'a DataSources, stores: Stores<'a>, event: &'a [Value]) -> StoreInputs<'a> {
         let Stores { home, all, now_us, checkpoint } = stores;
-        StoreInputs { sources, home, all, event, now_us, checkpoint }
+        let mut inputs = StoreInputs { sources, home, all, event, now_us, checkpoint, earlier: Vec::new() };
+        if !sources.labeled.is_empty() {
+            inputs.hide_later_labels(&StoredLogs { tables: &sources.system_tables, home });
+        }
+        inputs
+    }
+
+    /// Hides the labels that, according to `logs`, became known after the event's time.
+    pub fn hide_later_labels(&mut self, logs: &dyn LabelLogs) {
+        for history in &self.sources.labeled {
+            let Value::Timestamp(at_us) = self.event[history.time] else { continue };
+            let (at_us, horizon) = (at_us.saturating_add(history.delay_us), logs.horizon(history));
+            if at_us < horizon.known_us {
+                let rows = self.stored_rows(history.source.0, history.source.1);
+                let earlier =
+                    EarlierRows::find(history, rows, logs, at_us.saturating_sub(horizon.delay_us), at_us);
+                self.earlier.extend(earlier);
+            }
+        }
+    }
+
+    /// Works like [`RuleInputs::visit_history`], but skips the stored rows that match `is_skipped`.
+    #[inline]
+    pub(crate) fn visit_except<'s>(
+        &'s self,
+        entity: usize,
+        history: usize,
+        until_us: i64,
+        is_skipped: impl Fn(RowRef<'s>) -> bool,
+        mut visit: impl FnMut(RowRef<'s>) -> bool,
+    ) {
+        self.checkpoint.check_canceled();
+        let earlier = self.earlier_rows(entity, history);
+        self.stored_rows(entity, history).visit(until_us, |row| {
+            is_skipped(row) || visit(earlier.map_or(row, |earlier| earlier.version_of(row)))
+        });
+    }
+
+    #[inline(always)]
+    fn earlier_rows(&self, entity: usize, history: usize) -> Option<&EarlierRows> {
+        self.earlier.iter().find(|rows| rows.source == (entity, history))
+    }
+
+    #[inline]
+    fn stored_rows(&self, entity: usize, history: usize) -> Timeline<'_> {
+        let path = &self.sources.entities[entity];
+        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
+        let stores = if is_scattered { self.all } else { self.stores(path) };
+        // Every partition has a full copy of a replicated table, so read only one.
+        let is_local = stores.is_empty() || self.home.catalog().is_replicated(table);
+        let stores = if is_local { std::slice::from_ref(&self.home) } else { stores };
+        Timeline { stores, table, index, key: &self.event[path.value] }
     }
 
     /// Returns the partitions to search for an entity's rows. An empty slice means only the home partition.
@@ -113,7 +170,7 @@ impl Key {
 }
 
 /// Returns the index encoding of a key, which is empty for NULL.
-pub(crate) fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
+pub fn encoded(value: &Value, column_type: Type) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(24);
     match value {
         Value::Varchar(text) => key::push_text(Some(text.as_bytes()), &mut bytes),
@@ -154,8 +211,8 @@ impl RuleInputs for StoreInputs<'_> {
     ) {
         if let Some(rows) = self.contiguous_rows(entity, history, until_us) {
             rows.visit(visit);
-        } else if let Some(timeline) = self.timeline(entity, history) {
-            timeline.visit(until_us, visit);
+        } else {
+            self.visit_except(entity, history, until_us, |_| false, visit);
         }
     }
 
@@ -165,7 +222,11 @@ impl RuleInputs for StoreInputs<'_> {
         self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
         let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
-        if !self.stores(path).is_empty() || index.is_some() || is_scattered {
+        if !self.stores(path).is_empty()
+            || index.is_some()
+            || is_scattered
+            || self.earlier_rows(entity, history).is_some()
+        {
             return None;
         }
         let rows = match &self.event[path.value] {
@@ -180,13 +241,7 @@ impl RuleInputs for StoreInputs<'_> {
 
     #[inline]
     fn timeline(&self, entity: usize, history: usize) -> Option<Timeline<'_>> {
-        let path = &self.sources.entities[entity];
-        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
-        let stores = if is_scattered { self.all } else { self.stores(path) };
-        // Every partition has a full copy of a replicated table, so read only one.
-        let is_local = stores.is_empty() || self.home.catalog().is_replicated(table);
-        let stores = if is_local { std::slice::from_ref(&self.home) } else { stores };
-        Some(Timeline { stores, table, index, key: &self.event[path.value] })
+        self.earlier_rows(entity, history).is_none().then(|| self.stored_rows(entity, history))
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {

@@ -1,17 +1,18 @@
 //! Labels, which record the eventual result of an event, such as a chargeback or the issuer's response. A
 //! label arrives after the decision and refers to the event by ID. It is written to a column of the event's
-//! row, where rules can read it.
+//! row, where rules can read it. A label can state when it became known; see [`label_times`].
 
 use super::{
+    label_times::{self, Horizon},
     ledgers, retention,
-    stored_decision::StoredDecision,
+    stored_decision::{IdentifiedDecision, LabelRecord, StoredDecision},
     system_tables::{self, Partitions},
 };
 use crate::model::{
-    ColumnSource, DataSources, DecisionId, EventTable, HistoryPath, Policies, Policy, PolicyName,
+    ColumnSource, DataSources, DecisionId, EventTable, HistoryPath, LedgerKind, Policies, Policy, PolicyName,
+    iso,
 };
-use smallvec::SmallVec;
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLabels},
@@ -25,6 +26,7 @@ use tollgate_schema::{
     codec::ParamReader,
     record,
     row::{RowBuf, RowRef},
+    timestamp::MICROS_PER_DAY,
     types::VARCHAR_DEFAULT,
     value::Value,
 };
@@ -40,8 +42,54 @@ message! {
         id: String,
         /// The label, or `None` to remove it.
         label: Option<String>,
+        /// The time at which the label became known. Without a time, the label applies from its arrival.
+        known_us: Option<i64>,
+        /// The time from the event until the label became known, used if `known_us` is not set.
+        delay_us: Option<i64>,
+        /// The key of the event's first entity, which selects among events that share the ID.
+        key: Option<String>,
     }
 }
+
+/// A label in a request or a test case.
+#[derive(Debug, serde::Deserialize)]
+#[serde(untagged, expecting = "a label must be a string or a boolean")]
+pub enum LabelValue {
+    Text(String),
+    Boolean(bool),
+}
+
+impl std::ops::Deref for LabelValue {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        match self {
+            LabelValue::Text(text) => text,
+            LabelValue::Boolean(true) => "true",
+            LabelValue::Boolean(false) => "false",
+        }
+    }
+}
+
+impl EventLabel {
+    /// Creates a label that applies from its arrival.
+    pub fn new(id: impl Into<String>, label: Option<&str>) -> EventLabel {
+        EventLabel {
+            id: id.into(),
+            label: label.map(String::from),
+            known_us: None,
+            delay_us: None,
+            key: None,
+        }
+    }
+}
+
+/// The maximum number of records in an event's label log.
+const LOG_RECORDS_MAX: usize = 64;
+
+/// The maximum number of days by which a label time can be in the future. Until that time, decisions that
+/// read labels are slower, so a mistyped year must not be stored.
+const AHEAD_DAYS_MAX: i64 = 366;
 
 message! {
     /// The event IDs that could not be labeled.
@@ -53,8 +101,9 @@ message! {
 }
 
 /// The error for an ambiguous event ID. Callers prefix it with the ID.
-pub const AMBIGUOUS: &str = "this ID is shared by events of multiple customers, so none was labeled; use UPDATE to set the column \
-     on the intended row";
+pub const AMBIGUOUS: &str = "this ID is shared by events of multiple customers, so none was labeled; send \
+                             the customer's key with the label (--key-column), and set global_ids = true in \
+                             [event] to reject reused IDs";
 
 /// The result of applying a label.
 enum LabelOutcome {
@@ -78,14 +127,9 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
     let column = label_column(policy, call.column.as_deref())?;
     let partitions = &mut Partitions::all(tx, &policy.sources);
     let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
-    for EventLabel { id, label } in call.labels {
-        match apply_label(
-            policy,
-            partitions,
-            &policy.event.decision_id_of_text(&id),
-            column,
-            label.as_deref(),
-        ) {
+    for label in call.labels {
+        let (outcome, id) = (apply_label(policy, partitions, column, &label), label.id);
+        match outcome {
             Ok(LabelOutcome::Written) => {}
             Ok(LabelOutcome::Unknown) => report.unknown.push(id),
             Ok(LabelOutcome::Ambiguous) => report.ambiguous.push(id),
@@ -126,8 +170,8 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         let event = text(0, &policy.event.names[id])?.unwrap_or_default();
         let value = text(1, "label")?;
         let partitions = &mut Partitions::all(tx, &policy.sources);
-        let id = policy.event.decision_id_of_text(&event);
-        let rows = match apply_label(&policy, partitions, &id, label, value.as_deref())? {
+        let rows = match apply_label(&policy, partitions, label, &EventLabel::new(&event, value.as_deref()))?
+        {
             LabelOutcome::Written => 1i64,
             LabelOutcome::Unknown => 0,
             LabelOutcome::Ambiguous => return Err(Abort::user(format!("{event}: {AMBIGUOUS}"))),
@@ -139,7 +183,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
     Some(procedure.bounded())
 }
 
-pub(crate) fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort> {
+pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort> {
     let named = |name| policy.event.label_columns.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
     let column = name.map_or(policy.event.label, |name| Some(named(name)?.1));
     column.filter(|_| policy.event.id.is_some()).ok_or_else(|| {
@@ -162,8 +206,14 @@ pub(crate) fn label_of(
     let Some(known) = system_tables::decision_in(event_table, sources, store, id)? else { return Ok(None) };
     let (table, row) =
         (store.catalog().table(event_table.table), event_row(event_table, store, &known.decision)?);
-    let label = row.map(|row| record::column_value(table, row.as_ref(), column));
-    Ok(label.filter(|it| !it.is_null() && *it != table.columns[column].default).map(|it| it.to_string()))
+    Ok(row.and_then(|row| label_in_row(table, row.as_ref(), column)))
+}
+
+/// Returns the value of a label column, unless it is NULL or the column default.
+pub fn label_in_row(table: &TableDef, row: RowRef<'_>, column: usize) -> Option<String> {
+    let label = record::column_value(table, row, column);
+    (!label.is_null() && label != table.columns[column].default)
+        .then(|| label.to_text(table.columns[column].column_type))
 }
 
 pub(crate) fn is_labeled_as_fraud(
@@ -176,25 +226,36 @@ pub(crate) fn is_labeled_as_fraud(
     Ok(event_table.is_fraud(label_of(event_table, sources, store, id, column)?.as_deref()))
 }
 
-/// Labels the event with this ID. If events in several partitions share the ID, none is labeled: a wrong
-/// fraud label would decline an honest customer's payments and permanently revoke their rewards. Removing a
-/// label applies to all of them.
+/// Labels an event. If events in several partitions match, none is labeled: an attacker can use an ID before
+/// or after an honest customer, whose payments a wrong fraud label would decline. Removing a label applies
+/// to all of them.
 fn apply_label(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    id: &DecisionId,
     column: usize,
-    label: Option<&str>,
+    label: &EventLabel,
 ) -> Result<LabelOutcome, Abort> {
-    let has_decision =
-        |partition: &usize| policy.sources.system_tables.has_decision(partitions.store(*partition), id);
-    let homes: SmallVec<[usize; 2]> = (0..partitions.count()).filter(has_decision).collect();
-    if homes.len() > 1 && label.is_some() {
+    let id = policy.event.decision_id_of_text(&label.id);
+    let key = label.key.as_ref().map(|key| match policy.sources.entities.first() {
+        Some(entity) => entity.key(key),
+        None => Err(Abort::user(format!("{} has no entities; omit the key", policy.id.full_name))),
+    });
+    let (key, mut found) = (key.transpose()?, Vec::new());
+    for home in 0..partitions.count() {
+        let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
+        let known =
+            known.filter(|it| key.as_ref().is_none_or(|key| *key == it.decision.event[policy.home()]));
+        found.extend(known.map(|known| (home, known)));
+    }
+    if found.len() > 1 && label.label.is_some() {
         return Ok(LabelOutcome::Ambiguous);
     }
     let mut is_known = false;
-    for home in homes {
-        is_known |= label_in(policy, partitions, home, id, column, label)?;
+    for (home, known) in found {
+        let delayed = label.delay_us.map(|delay_us| known.decision.at_us.saturating_add(delay_us));
+        let known_us = label.known_us.or(delayed).filter(|_| label.label.is_some());
+        is_known |=
+            label_event(policy, partitions, (home, &known), column, label.label.as_deref(), known_us)?;
     }
     Ok(if is_known { LabelOutcome::Written } else { LabelOutcome::Unknown })
 }
@@ -208,34 +269,135 @@ pub(crate) fn label_in(
     column: usize,
     label: Option<&str>,
 ) -> Result<bool, Abort> {
-    let Some(known) =
-        system_tables::decision_in(&policy.event, &policy.sources, partitions.store(partition), id)?
-    else {
-        return Ok(false);
+    let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(partition), id)?;
+    known.map_or(Ok(false), |known| label_event(policy, partitions, (partition, &known), column, label, None))
+}
+
+/// Labels an event and applies the side effects. Returns whether the event's row exists.
+fn label_event(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    (home, known): (usize, &IdentifiedDecision<'_>),
+    column: usize,
+    label: Option<&str>,
+    known_us: Option<i64>,
+) -> Result<bool, Abort> {
+    let (column_name, at) = (&*policy.event.column_names[column], partitions.now_us);
+    let label = label.map(|label| {
+        if policy.event.label == Some(column) { policy.event.canonical_label(label) } else { label }
+    });
+    let is_fraud = policy.event.label == Some(column) && policy.event.is_fraud(label);
+    let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
+    if is_fraud && known_us > Some(at) && ledgers.any(|ledger| ledger.kind == LedgerKind::Reward) {
+        return Err(Abort::Row("it would revoke rewards before it is known; send it at that time".into()));
+    }
+    let is_logged = known_us.is_some() || !known.decision.extras.labels.is_empty();
+    let has_changed = if is_logged {
+        let record = LabelRecord { known_us, ..LabelRecord::new(column_name, label, at) };
+        log_label(policy, partitions, (home, known), column, record)?
+    } else {
+        write_label(&policy.event, partitions.store_mut(home), &known.decision, column, label)?
     };
-    let has_changed =
-        write_label(&policy.event, partitions.store_mut(partition), &known.decision, column, label)?;
     if has_changed != Some(true) {
         return Ok(has_changed.is_some());
     }
-    let mut later = policy.event.label_columns.iter();
-    let (column_name, _) = later.find(|(_, known)| *known == column).expect("the column is a label column");
-    let (at, expires) = (partitions.now_us, retention::expiry_us(policy, &known.decision));
-    partitions.at(partition).tollgate_labels().upsert(TollgateLabels {
-        id,
-        at,
-        column_name,
-        label,
-        expires,
-    })?;
-    if policy.event.label == Some(column) && policy.event.is_fraud(label) {
-        ledgers::revoke_rewards(&policy.sources, partitions, &known)?;
+    if !is_logged {
+        let (id, expires) = (&known.id, retention::expiry_us(policy, &known.decision));
+        partitions.at(home).tollgate_labels().upsert(TollgateLabels {
+            id,
+            at,
+            column_name,
+            label,
+            expires,
+        })?;
+    }
+    // A label that arrives out of order may already have been withdrawn.
+    if is_fraud && is_labeled_as_fraud(&policy.event, &policy.sources, partitions.store(home), &known.id)? {
+        ledgers::revoke_rewards(&policy.sources, partitions, known)?;
     }
     Ok(true)
 }
 
+/// Checks that the label of an event at `at_us` can become known at `known_us`.
+pub fn check_time(known_us: i64, at_us: i64, now_us: i64) -> Result<(), Abort> {
+    let problem = if known_us < at_us {
+        format!("{} is before the event at {}", iso(known_us), iso(at_us))
+    } else if known_us > now_us + AHEAD_DAYS_MAX * MICROS_PER_DAY {
+        format!("{} is more than {AHEAD_DAYS_MAX} days in the future", iso(known_us))
+    } else {
+        return Ok(());
+    };
+    Err(Abort::Row(format!("label time {problem}; use the time at which the label became known")))
+}
+
+/// Appends a record to the label log of an event in partition `home`, and writes the latest label to its row.
+/// Returns whether the record is new, or `None` if the row no longer exists.
+pub fn log_label(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    (home, IdentifiedDecision { id, decision }): (usize, &IdentifiedDecision<'_>),
+    column: usize,
+    record: LabelRecord<'_>,
+) -> Result<Option<bool>, Abort> {
+    let (store, now_us, name) =
+        (partitions.store(home), partitions.now_us, &*policy.event.column_names[column]);
+    let Some(row) = event_row(&policy.event, store, decision)? else { return Ok(None) };
+    let table = store.catalog().table(policy.event.table);
+    let labeled = with_label(table, row.as_ref(), column, record.label.as_deref(), now_us)?;
+    let log = decision.extras.labels.iter().filter(|old| old.is_for(name));
+    // Repeating an import must not undo a later correction.
+    let is_repeated = label_times::current(log.clone().filter(|old| old.is_imported || !record.is_imported))
+        .iter()
+        .any(|old| (old.known_us, &old.label) == (record.known_us, &record.label));
+    let has_times = label_times::current(log).iter().any(|old| old.visible_us().is_some());
+    if is_repeated && (record.visible_us().is_some() || !has_times && labeled == row) {
+        return Ok(Some(false));
+    }
+    // `decision` has been converted to the current columns, so it must not be written back.
+    let Some(stored) = policy.sources.system_tables.decision(store, id)? else { return Ok(None) };
+    let (mut stored, mut horizon): (StoredDecision<'_>, _) = (stored, Horizon::NONE);
+    let log = &mut stored.extras.labels;
+    if let Some(known_us) = record.known_us {
+        check_time(known_us, decision.at_us, now_us)?;
+        // The existing label applies until the new one is known, unless the record only supplies its time.
+        if !has_times && let Some(old) = label_in_row(table, row.as_ref(), column) {
+            let label = (labeled != row).then_some(Cow::from(old));
+            log.push(LabelRecord { label, ..LabelRecord::new(name, None, now_us) });
+        }
+    }
+    if log.len() >= LOG_RECORDS_MAX {
+        return Err(Abort::Row(format!(
+            "the event has been labeled {LOG_RECORDS_MAX} times, which is the limit"
+        )));
+    }
+    horizon.include(decision.at_us, &record);
+    log.push(record);
+    let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);
+    write_label(&policy.event, partitions.store_mut(home), decision, column, latest)?;
+    let mut bytes = Vec::new();
+    stored.write(&mut bytes);
+    partitions.at(home).tollgate_decisions().update(id, |row| row.set_decision(&bytes))?;
+    horizon.store(&policy.event.table_name, partitions)?;
+    Ok(Some(true))
+}
+
+/// Returns a copy of a row with another label.
+pub(crate) fn with_label(
+    table: &TableDef,
+    row: RowRef<'_>,
+    column: usize,
+    label: Option<&str>,
+    now_us: i64,
+) -> Result<RowBuf, Abort> {
+    let (mut values, mut new) = (record::decode_row(table, row), RowBuf::default());
+    values[column] = label.map_or_else(|| table.columns[column].default.clone(), Value::from);
+    record::encode_row(table, &values, now_us, &mut new.fixed, &mut new.tail)
+        .map_err(|error| Abort::Row(error.to_string()))?;
+    Ok(new)
+}
+
 /// Writes a label to the event's row. Returns whether the row changed, or `None` if it no longer exists.
-pub(crate) fn write_label(
+pub fn write_label(
     event_table: &EventTable,
     store: &mut Store,
     decision: &StoredDecision<'_>,
@@ -244,11 +406,7 @@ pub(crate) fn write_label(
 ) -> Result<Option<bool>, Abort> {
     let Some(old) = event_row(event_table, store, decision)? else { return Ok(None) };
     let table = store.catalog().table(event_table.table);
-    let mut values = record::decode_row(table, old.as_ref());
-    values[column] = label.map_or_else(|| table.columns[column].default.clone(), Value::from);
-    let mut new = RowBuf::default();
-    record::encode_row(table, &values, decision.decided_us, &mut new.fixed, &mut new.tail)
-        .map_err(|error| Abort::Row(error.to_string()))?;
+    let new = with_label(table, old.as_ref(), column, label, decision.decided_us)?;
     if new == old {
         return Ok(Some(false));
     }
@@ -257,55 +415,55 @@ pub(crate) fn write_label(
 }
 
 /// Returns the event's row, if it still exists.
-fn event_row(
+pub fn event_row(
     event_table: &EventTable,
     store: &Store,
     decision: &StoredDecision<'_>,
 ) -> Result<Option<RowBuf>, Abort> {
     let table = store.catalog().table(event_table.table);
-    let value = |position: usize| decision.event.get(position).unwrap_or(&Value::Null);
-    let id = event_table.id.and_then(|id| Some((event_table.column_of(id)?, value(id))));
+    let id = event_table.id.and_then(|id| Some((event_table.column_of(id)?, decision.event.get(id)?)));
     let has_id =
         |row: RowRef<'_>| id.is_none_or(|(column, id)| record::column_value(table, row, column) == *id);
-    // An UPDATE may have changed the row's timestamp.
-    let moved = |rows: Timeline<'_>| id.and_then(|_| newest_row(rows, has_id));
-    let mut found = None;
-    match RowPath::of(event_table, table) {
+    match find_row(event_table, store, &decision.event, Some(decision.at_us), has_id)? {
+        // An UPDATE may have changed the row's timestamp.
+        None if id.is_some() => find_row(event_table, store, &decision.event, None, has_id),
+        found => Ok(found),
+    }
+}
+
+/// Returns the newest wanted row that has the primary key of `event`, or else its partitioning key and the
+/// timestamp `at_us`, if given. Finds nothing if the table has no suitable key or index.
+pub fn find_row(
+    event_table: &EventTable,
+    store: &Store,
+    event: &[Value],
+    at_us: Option<i64>,
+    mut is_wanted: impl FnMut(RowRef<'_>) -> bool,
+) -> Result<Option<RowBuf>, Abort> {
+    let (table, mut found) = (store.catalog().table(event_table.table), None);
+    let value = |position: usize| event.get(position).unwrap_or(&Value::Null);
+    let (key, index, until_us) = match RowPath::of(event_table, table) {
         Some(RowPath::PrimaryKey(values)) => {
             let key: Vec<Value> = values.into_iter().map(value).cloned().collect();
             dynamic::visit_rows(store, event_table.table, &key, &mut |row| {
-                found = has_id(row).then(|| row.to_buf());
+                found = is_wanted(row).then(|| row.to_buf());
                 Ok::<(), dynamic::DynamicError>(())
             })?;
+            return Ok(found);
         }
-        Some(RowPath::Timeline { key, path: HistoryPath { table, index, time_offset, .. } }) => {
-            let rows = Timeline { stores: &[store], table, index, key: value(key) };
-            rows.visit(decision.at_us, |row| {
-                let has_time = row.integer(time_offset, 8) == decision.at_us;
-                found = (has_time && has_id(row)).then(|| row.to_buf());
-                has_time && found.is_none()
-            });
-            found = found.or_else(|| moved(rows));
-        }
-        Some(RowPath::History { key }) => {
-            let rows = Timeline { stores: &[store], table: event_table.table, index: None, key: value(key) };
-            let (time, at) = (event_table.column_of(event_table.time), Value::Timestamp(decision.at_us));
-            let has_time =
-                |row: RowRef<'_>| time.is_none_or(|time| record::column_value(table, row, time) == at);
-            found = newest_row(rows, |row| has_time(row) && has_id(row)).or_else(|| moved(rows));
-        }
-        None => {}
-    }
-    Ok(found)
-}
-
-fn newest_row(rows: Timeline<'_>, is_wanted: impl Fn(RowRef<'_>) -> bool) -> Option<RowBuf> {
-    let mut found = None;
-    rows.visit(i64::MAX, |row| {
-        found = is_wanted(row).then(|| row.to_buf());
-        found.is_none()
+        Some(RowPath::Timeline { key, path }) => (key, path.index, at_us),
+        Some(RowPath::History { key }) => (key, None, None),
+        None => return Ok(None),
+    };
+    let time = event_table.column_of(event_table.time).zip(at_us);
+    let rows = Timeline { stores: &[store], table: event_table.table, index, key: value(key) };
+    rows.visit(until_us.unwrap_or(i64::MAX), |row| {
+        let has_time = time
+            .is_none_or(|(time, at_us)| record::column_value(table, row, time) == Value::Timestamp(at_us));
+        found = (has_time && is_wanted(row)).then(|| row.to_buf());
+        found.is_none() && (has_time || until_us.is_none())
     });
-    found
+    Ok(found)
 }
 
 /// The access path to an event's row. Key indexes refer to the event's values.

@@ -12,7 +12,7 @@ use super::{
     system_tables::{self, Partitions},
 };
 use crate::model::{DataSources, Evaluation, Policy, RuleLogic, text_of};
-use tollgate_cel::RuleInputs;
+use tollgate_cel::{Observations, RuleInputs};
 use tollgate_procedures::abort::Abort;
 use tollgate_schema::{
     record::column_value,
@@ -64,9 +64,12 @@ pub(crate) fn later_decisions(
         else {
             continue;
         };
+        if decided.decision.extras.import.is_some() {
+            continue;
+        }
         let unseen = newer[..=index].iter().filter(|other| time(**other) == time(row));
         let later = LaterDecision { decided, unseen: unseen.map(|row| row.to_buf()).collect() };
-        if reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?.action
+        if reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?.0.action
             == later.decided.decision.evaluation.action
         {
             found.push(later);
@@ -85,13 +88,16 @@ pub(crate) fn alert_on_changes(
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     for later in candidates {
-        let mut evaluation = reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
-        let IdentifiedDecision { id, decision } = later.decided;
+        let (mut evaluation, observations) =
+            reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
+        let IdentifiedDecision { id, mut decision } = later.decided;
         let (original, revised) = (&decision.evaluation.action, &evaluation.action);
         if original != revised {
             let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
             let message = format!("{original} would have been {revised} if {late} had arrived on time");
             evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
+            decision.extras.computed =
+                policy.logic.computed_values(&decision.event, decision.at_us, &observations)?;
             output_rows::alert(
                 &policy.outputs,
                 &mut partitions.at(home),
@@ -108,19 +114,20 @@ fn reevaluate<'p>(
     partitions: &Partitions<'_, '_>,
     home: usize,
     later: &LaterDecision,
-) -> Result<Evaluation<'p>, Abort> {
+) -> Result<(Evaluation<'p>, Observations), Abort> {
     let (stores, decision) = (partitions.stores(), &later.decided.decision);
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
     let inputs = WithoutRows { inputs, rows: &later.unseen };
+    let mut buffers = Buffers::default();
     let (evaluation, _) = evaluation::evaluate(
         logic,
         &decision.event,
         decision.at_us,
         &inputs,
         |rule| decision.has_muted(&rule.name),
-        &mut Buffers::default(),
+        &mut buffers,
     )?;
-    Ok(evaluation)
+    Ok((evaluation, buffers.observations))
 }
 
 /// Rule inputs that hide the given rows, so that a reevaluated event sees neither itself nor later arrivals.
@@ -147,10 +154,10 @@ impl RuleInputs for WithoutRows<'_> {
         entity: usize,
         history: usize,
         until_us: i64,
-        mut visit: impl FnMut(RowRef<'a>) -> bool,
+        visit: impl FnMut(RowRef<'a>) -> bool,
     ) {
         let is_unseen = |row| self.rows.iter().any(|unseen| unseen.as_ref() == row);
-        self.inputs.visit_history(entity, history, until_us, |row| is_unseen(row) || visit(row));
+        self.inputs.visit_except(entity, history, until_us, is_unseen, visit);
     }
 
     fn is_listed(&self, list: usize, value: &Value) -> bool {

@@ -147,7 +147,7 @@ impl NewEntry<'_> {
 }
 
 /// Returns a holder's entries that expire after `after_us`, including revoked ones.
-pub(crate) fn entries<'s>(
+pub fn entries<'s>(
     store: &'s Store,
     table: TableId,
     ledger: &str,
@@ -183,7 +183,7 @@ pub(crate) fn entries_in_state<'s>(
 
 /// Returns whether an entry is neither expired nor revoked at `now_us`. In a backtest, the revocation can be
 /// in the future.
-pub(crate) fn is_active(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
+pub fn is_active(entry: &TollgateLedgersRef<'_>, now_us: i64) -> bool {
     now_us < entry.until() && entry.revoked_at().is_none_or(|revoked_us| now_us < revoked_us)
 }
 
@@ -201,7 +201,7 @@ pub(crate) fn revoke_all(
     ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
 }
 
-pub(crate) fn set_state(
+pub fn set_state(
     tx: &mut Tx<'_>,
     id: &DecisionId,
     state: EntryState,
@@ -318,7 +318,7 @@ impl Ledger {
 }
 
 /// Revokes all rewards of the entities in an event that was labeled as fraud.
-pub(crate) fn revoke_rewards(
+pub fn revoke_rewards(
     sources: &DataSources,
     partitions: &mut Partitions<'_, '_>,
     fraud: &IdentifiedDecision<'_>,

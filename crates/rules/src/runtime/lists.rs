@@ -30,7 +30,7 @@ pub const ENTRIES_MAX: usize = 10_000;
 const BY_DECISION: &str = "decision ";
 
 /// Returns the ID of the decision that added an entry, given the entry's author.
-pub(crate) fn decision_of(author: Option<&str>) -> Option<DecisionId> {
+pub fn decision_of(author: Option<&str>) -> Option<DecisionId> {
     parse_id(author?.strip_prefix(BY_DECISION)?)
 }
 
@@ -262,8 +262,15 @@ pub fn entry_normalizer<'k>(
 ) -> impl Fn(&str) -> Result<String, String> + use<'k> {
     let (matching, number_type) = policies.list_format(list).unwrap_or_default();
     let key = key.filter(|_| policies.is_list_tokenized(list));
-    move |entry| match key {
-        Some(key) => key.token(entry).ok_or_else(|| INVALID_NUMBER.to_string()),
-        None => matching.typed_entry(entry, number_type),
+    let uses = policies.iter().flat_map(|policy| policy.sources.lists.iter().map(move |it| (policy, it)));
+    let uses = uses.filter(|(_, it)| it.name == list && matching != crate::model::Matching::Network);
+    let normalizers = Vec::from_iter(uses.map(|(policy, it)| policy.event.normalizer(&it.column)));
+    move |entry| {
+        let normalized = normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|it| it != entry);
+        let entry = normalized.as_deref().unwrap_or(entry);
+        match key {
+            Some(key) => key.token(entry).ok_or_else(|| INVALID_NUMBER.to_string()),
+            None => matching.typed_entry(entry, number_type),
+        }
     }
 }

@@ -1,12 +1,13 @@
 //! Writes the rows that follow from a decision: events, stream rows, alerts, timers and reviews.
 
 use super::{cells::ListFormat, retention, stored_decision::IdentifiedDecision};
-use crate::model::{ColumnSource, DecisionId, FollowUp, Outputs, Policy, ReviewState};
+use crate::model::{ColumnSource, DecisionId, FollowUp, OutputField, Outputs, Policy, ReviewState};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateTimers},
     transaction::Tx,
 };
+use tollgate_schema::value::Value;
 use tollgate_storage::{dynamic, typed::Access};
 
 pub(crate) fn alert(
@@ -19,7 +20,7 @@ pub(crate) fn alert(
     })
 }
 
-pub(crate) fn insert_row(
+pub fn insert_row(
     tx: &mut Tx<'_>,
     table: u16,
     column_sources: &[ColumnSource],
@@ -30,6 +31,12 @@ pub(crate) fn insert_row(
     Ok(dynamic::insert_columns(tx.store_mut(), table, now_us, |position, column| {
         match column_sources.get(position) {
             Some(ColumnSource::Value(value)) => column.put_value(&decided.decision.event[*value]),
+            Some(&ColumnSource::Output(OutputField::Computed(key, column_type))) => {
+                match decided.decision.computed_value(key, column_type) {
+                    Value::Null => column.put_default(now_us),
+                    value => column.put_value(&value),
+                }
+            }
             Some(ColumnSource::Output(field)) => {
                 decided.output_cell(*field, ListFormat::Text, scratch).put_into(*field, column)
             }

@@ -27,7 +27,7 @@ const RETRY_US: i64 = 3_600_000_000;
 
 /// Returns the expiry time of a decision and its related rows. Backdating an event does not cut short its
 /// review or timers.
-pub(crate) fn expiry_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
+pub fn expiry_us(policy: &Policy, decision: &StoredDecision<'_>) -> i64 {
     let Some(ttl) = &policy.event.ttl else { return NEVER_US };
     let is_open = policy.has_follow_ups() || policy.outputs.is_reviewed(decision.evaluation.outcome);
     let at_least_us = if is_open { ttl.period_us } else { ttl.period_us.min(RETRY_US) };
@@ -75,7 +75,7 @@ fn has_expired(policy: &Policy, header: &DecisionHeader<'_>, bytes: &[u8], cutof
 
 /// Returns whether a decision belongs to an event in this table, even if the policy or pack was renamed. This
 /// requires an event ID, because the decision ID is derived from the table name and the event ID.
-pub(crate) fn belongs_to_table(event_table: &EventTable, id: &[u8], header: &DecisionHeader<'_>) -> bool {
+pub fn belongs_to_table(event_table: &EventTable, id: &[u8], header: &DecisionHeader<'_>) -> bool {
     let event = event_table.id.and_then(|value| header.value_at(event_table, value).ok());
     event.is_some_and(|event| !event.is_null() && event_table.decision_id(&event.to_string()) == id)
 }

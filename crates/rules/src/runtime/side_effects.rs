@@ -20,7 +20,7 @@ use tollgate_storage::{Store, dynamic, typed::Access};
 
 /// Applies the side effects of the rules in `hits`. Returns whether anything changed.
 #[inline]
-pub(crate) fn apply(
+pub fn apply(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     decided: &IdentifiedDecision<'_>,
@@ -197,7 +197,7 @@ fn rule_reason<'p>(
 
 /// Sets columns of an entity's row and returns whether anything changed. A missing row is created unless it
 /// would contain only defaults.
-pub(crate) fn set_columns<'v>(
+pub fn set_columns<'v>(
     store: &mut Store,
     table: TableId,
     key: &Value,

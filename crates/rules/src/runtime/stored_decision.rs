@@ -49,6 +49,64 @@ pub struct DecisionExtras<'a> {
     /// time.
     pub row_values: Vec<(i64, Option<Value>)>,
     pub shadow: Option<ShadowEvaluation<'a>>,
+    /// The values of computed columns and response fields, keyed by `output_key`. A retry returns them even
+    /// if the rules have changed.
+    pub computed: Vec<(i64, Value)>,
+    /// Set if the event was imported. No rules have evaluated it, so there are no observations.
+    pub import: Option<ImportOrigin>,
+    /// The event's labels in order of arrival, starting with the first that had a time or was imported.
+    pub labels: Vec<LabelRecord<'a>>,
+}
+
+/// The origin of an imported event. Values compare in import order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ImportOrigin {
+    /// The time of the importing transaction.
+    pub imported_us: i64,
+    /// The index of the event in that transaction.
+    pub position: i32,
+    /// Whether the event's row existed before the import.
+    pub is_adopted: bool,
+}
+
+/// A change to a label column of an event.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LabelRecord<'a> {
+    pub column: Cow<'a, str>,
+    /// The label, or `None` if it was removed.
+    pub label: Option<Cow<'a, str>>,
+    /// The time of the transaction that stored the label.
+    pub recorded_us: i64,
+    /// The time at which the label became known, if the sender stated it.
+    pub known_us: Option<i64>,
+    pub is_imported: bool,
+}
+
+impl<'a> LabelRecord<'a> {
+    /// The `recorded_us` of a label that SQL or a bulk load wrote at an unknown time.
+    pub const LOADED_US: i64 = 0;
+
+    /// Creates the record of a label that applies from its arrival.
+    pub fn new(column: &'a str, label: Option<&'a str>, recorded_us: i64) -> LabelRecord<'a> {
+        let (column, label) = (column.into(), label.map(Cow::from));
+        LabelRecord { column, label, recorded_us, known_us: None, is_imported: false }
+    }
+
+    /// Returns the earliest event time at which the label is visible, if there is one. An imported label
+    /// without a time is hidden from events that are dated before the import.
+    pub fn visible_us(&self) -> Option<i64> {
+        self.known_us.or(self.is_imported.then_some(self.recorded_us))
+    }
+
+    pub fn is_for(&self, column: &str) -> bool {
+        self.column.eq_ignore_ascii_case(column)
+    }
+
+    fn into_owned(self) -> LabelRecord<'static> {
+        let LabelRecord { column, label, recorded_us, known_us, is_imported } = self;
+        let (column, label) = (column.into_owned().into(), label.map(|label| label.into_owned().into()));
+        LabelRecord { column, label, recorded_us, known_us, is_imported }
+    }
 }
 
 /// The result that the shadow rules would have produced.
@@ -63,6 +121,12 @@ pub struct ShadowEvaluation<'a> {
 /// Returns the hash that identifies a column of an entity's row.
 pub(crate) fn row_column_hash(entity: &str, column: &str) -> i64 {
     column_hashes(&[format!("{entity}.{column}")]).iter().fold(0, |hash, byte| hash << 8 | i64::from(*byte))
+}
+
+/// Returns the hash that identifies the destination of a computed output.
+pub(crate) fn output_key(destination: &str) -> i64 {
+    let hash = digest(&SHA256, destination.as_bytes());
+    hash.as_ref()[..7].iter().fold(0, |hash, byte| hash << 8 | i64::from(*byte))
 }
 
 /// The length of a column name hash. Decisions identify columns by hash because the column order can change.
@@ -96,8 +160,14 @@ impl StoredDecision<'_> {
         table.columns.chunks(HASH_BYTES).enumerate().map(value).collect()
     }
 
-    pub(crate) fn has_muted(&self, rule: &str) -> bool {
+    pub fn has_muted(&self, rule: &str) -> bool {
         self.extras.muted.iter().any(|muted| muted == rule)
+    }
+
+    /// Returns a computed output, or NULL if the decision has none with this key and a compatible type.
+    pub fn computed_value(&self, key: i64, column_type: Type) -> Value {
+        let found = self.extras.computed.iter().find(|(known, _)| *known == key);
+        found.and_then(|(_, value)| convert(value, column_type).ok()).unwrap_or(Value::Null)
     }
 
     /// Converts the event to the current column layout of `table`.
@@ -176,7 +246,8 @@ impl StoredDecision<'_> {
             advice,
             customer,
         } = self.evaluation;
-        let DecisionExtras { muted, row_values, shadow } = self.extras;
+        let DecisionExtras { muted, row_values, shadow, computed, import, labels } = self.extras;
+        let labels = labels.into_iter().map(LabelRecord::into_owned).collect();
         let [policy, pack, action] = [policy, pack, action].map(own);
         let [level, severity, customer] = [level, severity, customer].map(|text| text.map(own));
         let [rules, muted] = [rules, muted].map(all);
@@ -199,7 +270,7 @@ impl StoredDecision<'_> {
             customer,
         };
         let [columns, observations] = [columns, observations].map(|bytes| Cow::from(bytes.into_owned()));
-        let extras = DecisionExtras { muted, row_values, shadow };
+        let extras = DecisionExtras { muted, row_values, shadow, computed, import, labels };
         StoredDecision {
             policy,
             pack,
@@ -224,11 +295,11 @@ impl StoredDecision<'_> {
 /// The leading fields of a stored decision. They are decoded without allocating, for scans over millions of
 /// decisions.
 pub struct DecisionHeader<'a> {
-    pub(crate) pack: Cow<'a, str>,
-    pub(crate) policy: Cow<'a, str>,
-    pub(crate) ruleset: Ruleset,
+    pub pack: Cow<'a, str>,
+    pub policy: Cow<'a, str>,
+    pub ruleset: Ruleset,
     pub(crate) decided_us: i64,
-    pub(crate) at_us: i64,
+    pub at_us: i64,
     /// The number of event values. [`DecisionExtras`] counts as one.
     count: usize,
     /// The undecoded remainder, starting with the event values.
@@ -254,6 +325,18 @@ impl<'a> DecisionHeader<'a> {
             }
             None => Ok(Value::Null),
         }
+    }
+
+    /// Decodes only the extras.
+    pub fn extras(&self) -> Result<DecisionExtras<'a>, DecisionDecodeError> {
+        let read = || {
+            let mut rest = self.values_from(self.count.saturating_sub(1))?.0;
+            match rest.take_bytes() {
+                Some(last) if rest.take_bytes()?.ends_with(&EXTRAS_HASH) => Values::new(last)?.extras(),
+                _ => Some(DecisionExtras::default()),
+            }
+        };
+        read().ok_or(DecisionDecodeError)
     }
 
     /// Decodes the rest of the decision.
@@ -332,7 +415,12 @@ fn column_index(columns: &[u8], hash: &[u8]) -> Option<usize> {
 
 impl DecisionExtras<'_> {
     fn is_empty(&self) -> bool {
-        self.muted.is_empty() && self.row_values.is_empty() && self.shadow.is_none()
+        self.muted.is_empty()
+            && self.row_values.is_empty()
+            && self.shadow.is_none()
+            && self.computed.is_empty()
+            && self.import.is_none()
+            && self.labels.is_empty()
     }
 
     fn to_bytes(&self) -> Vec<u8> {
@@ -350,6 +438,22 @@ impl DecisionExtras<'_> {
         if let Some(shadow) = &self.shadow {
             writer.put_i64(shadow.ruleset.0).put_i8(shadow.outcome as i8).put_str(&shadow.action);
             write_texts(&mut writer, shadow.rules.iter());
+        }
+        writer.put_i16(self.computed.len() as i16);
+        for (key, value) in &self.computed {
+            writer.put_i64(*key).put_value(value);
+        }
+        if self.import.is_some() || !self.labels.is_empty() {
+            writer.put_i8(self.import.is_some().into());
+            if let Some(import) = self.import {
+                writer.put_i64(import.imported_us).put_i32(import.position).put_i8(import.is_adopted.into());
+            }
+            writer.put_i16(self.labels.len() as i16);
+            for record in &self.labels {
+                writer.put_str(&record.column).put_value(&record.label.as_deref().into());
+                writer.put_i64(record.recorded_us).put_value(&record.known_us.into());
+                writer.put_i8(record.is_imported.into());
+            }
         }
         writer.finish();
         bytes
@@ -400,7 +504,27 @@ impl<'a> Values<'a> {
                 rules: values.list(Values::text)?,
             })
         })?;
-        Some(DecisionExtras { muted, row_values, shadow })
+        // The extras of earlier versions end here, and those versions ignore what follows.
+        let computed = match self.0.rest() {
+            [] => Vec::new(),
+            _ => self.list(|values| Some((values.integer()?, values.value()?)))?,
+        };
+        let (import, labels) = match self.0.rest() {
+            [] => (None, Vec::new()),
+            _ => (self.if_present(Values::import)?, self.list(Values::label)?),
+        };
+        Some(DecisionExtras { muted, row_values, shadow, computed, import, labels })
+    }
+
+    fn import(&mut self) -> Option<ImportOrigin> {
+        let (imported_us, position) = (self.integer()?, self.integer()?.try_into().ok()?);
+        Some(ImportOrigin { imported_us, position, is_adopted: self.integer()? != 0 })
+    }
+
+    fn label(&mut self) -> Option<LabelRecord<'a>> {
+        let (column, label, recorded_us) = (self.text()?, self.optional()?, self.integer()?);
+        let known_us = self.value()?.as_integer();
+        Some(LabelRecord { column, label, recorded_us, known_us, is_imported: self.integer()? != 0 })
     }
 
     #[inline(always)]
@@ -487,7 +611,7 @@ impl<'a> Values<'a> {
 
 /// A decision with its ID.
 pub struct IdentifiedDecision<'a> {
-    pub(crate) id: DecisionId,
+    pub id: DecisionId,
     pub decision: StoredDecision<'a>,
 }
 
@@ -508,6 +632,16 @@ mod tests {
             observations: vec![1, 2, 3].into(),
             extras: DecisionExtras {
                 muted: vec!["rooted".into()],
+                import: Some(ImportOrigin { imported_us: 5, position: 1, is_adopted: true }),
+                labels: vec![
+                    LabelRecord::new("label", None, 3),
+                    LabelRecord {
+                        known_us: Some(2),
+                        is_imported: true,
+                        ..LabelRecord::new("label", Some("x"), 5)
+                    },
+                ],
+                computed: vec![(9, Value::Float(0.5)), (10, Value::Null)],
                 row_values: vec![(7, None), (8, Some(Value::from(2i8)))],
                 shadow: Some(ShadowEvaluation {
                     ruleset: Ruleset(3),

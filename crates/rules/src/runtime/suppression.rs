@@ -167,7 +167,7 @@ pub(crate) fn suppress(
 
 /// Returns a predicate that tests whether a rule is demoted, or suppressed for the event's first entity. The
 /// ledger is read lazily, because most events match no rule.
-pub(crate) fn mute_filter(
+pub fn mute_filter(
     event_table: &EventTable,
     sources: &DataSources,
     home: &Store,

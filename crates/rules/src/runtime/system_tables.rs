@@ -30,7 +30,7 @@ impl SystemTables {
 
     /// Encodes a decision directly into its row. Inserting it through the generated row type would copy the
     /// encoded bytes twice.
-    pub(crate) fn insert_decision(
+    pub fn insert_decision(
         &self,
         store: &mut Store,
         id: &DecisionId,
@@ -51,7 +51,10 @@ impl SystemTables {
     }
 
     pub(crate) fn has_decision(&self, store: &Store, id: &DecisionId) -> bool {
-        IndexKey::of(id).find(store, self.table_id(TollgateDecisions::ID)).is_some()
+        with_key(|key| {
+            key::push_text(Some(id), key);
+            store.find(self.table_id(TollgateDecisions::ID), key).is_some()
+        })
     }
 
     pub(crate) fn decision(
@@ -66,17 +69,17 @@ impl SystemTables {
 }
 
 /// The partitions of a transaction.
-pub(crate) struct Partitions<'a, 's> {
+pub struct Partitions<'a, 's> {
     stores: &'a mut [&'s mut Store],
     /// The hash ring, or `None` if there is a single store that holds all keys.
     ring: Option<&'a Ring>,
     tables: &'a SystemTables,
-    pub(crate) now_us: i64,
+    pub now_us: i64,
     checkpoint: Checkpoint<'a>,
 }
 
 impl<'a, 's> Partitions<'a, 's> {
-    pub(crate) fn one(
+    pub fn one(
         store: &'a mut [&'s mut Store; 1],
         sources: &'a DataSources,
         now_us: i64,
@@ -85,7 +88,7 @@ impl<'a, 's> Partitions<'a, 's> {
         Partitions { stores: store, ring: None, tables: &sources.system_tables, now_us, checkpoint }
     }
 
-    pub(crate) fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
+    pub fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
         Partitions {
             now_us: tx.now_us(),
             checkpoint: tx.checkpoint(),
@@ -95,16 +98,16 @@ impl<'a, 's> Partitions<'a, 's> {
         }
     }
 
-    pub(crate) fn count(&self) -> usize {
+    pub fn count(&self) -> usize {
         self.stores.len()
     }
 
     /// Returns the index of the partition that owns a key.
-    pub(crate) fn index_of(&self, key: &Value) -> usize {
+    pub fn index_of(&self, key: &Value) -> usize {
         self.ring.and_then(|ring| ring.partition_of_value(key)).map_or(0, usize::from)
     }
 
-    pub(crate) fn at(&mut self, partition: usize) -> Tx<'_> {
+    pub fn at(&mut self, partition: usize) -> Tx<'_> {
         self.tables.tx(self.stores[partition], self.now_us)
     }
 
@@ -112,11 +115,11 @@ impl<'a, 's> Partitions<'a, 's> {
         self.at(self.index_of(key))
     }
 
-    pub(crate) fn store(&self, partition: usize) -> &Store {
+    pub fn store(&self, partition: usize) -> &Store {
         self.stores[partition]
     }
 
-    pub(crate) fn store_mut(&mut self, partition: usize) -> &mut Store {
+    pub fn store_mut(&mut self, partition: usize) -> &mut Store {
         self.stores[partition]
     }
 
@@ -131,7 +134,7 @@ impl<'a, 's> Partitions<'a, 's> {
     }
 
     /// Runs `work` and rolls back its writes if it fails. The transaction continues either way.
-    pub(crate) fn with_savepoint<T>(
+    pub fn with_savepoint<T>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Abort>,
     ) -> Result<T, Abort> {
@@ -182,7 +185,7 @@ impl IndexKey {
 }
 
 /// Converts the ID column of a system table to a decision ID.
-pub(crate) fn id_of(bytes: &[u8]) -> DecisionId {
+pub fn id_of(bytes: &[u8]) -> DecisionId {
     bytes.try_into().expect("an ID is 16 bytes long")
 }
 

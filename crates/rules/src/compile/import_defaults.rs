@@ -1,0 +1,45 @@
+//! Compiles the `[import]` section.
+
+use super::{PolicyCompiler, definition::Members, parse_duration_us};
+use crate::model::{EventTable, ImportDefaults};
+use serde::Deserialize;
+use tollgate_schema::suggest::did_you_mean;
+use toml::Spanned;
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportDefinition {
+    label_column: Option<String>,
+    label_time: Option<String>,
+    label_delay: Option<Spanned<String>>,
+    time_format: Option<String>,
+    #[serde(default)]
+    columns: Members<Spanned<String>>,
+}
+
+impl PolicyCompiler<'_> {
+    pub(super) fn import_defaults(&mut self, event: &EventTable) -> ImportDefaults {
+        let Some(import) = self.definition.import.as_ref().filter(|_| self.delay_us.is_none()) else {
+            return ImportDefaults::default();
+        };
+        let known = event.file_columns();
+        for (name, header) in &import.columns.0 {
+            if !known.iter().any(|known| known.eq_ignore_ascii_case(name)) {
+                let hint = did_you_mean(name, known.iter().copied());
+                self.diagnostics.error(header.span().start, format!("the event has no field {name}{hint}"));
+            }
+        }
+        let label_delay_us = import.label_delay.as_ref().and_then(|delay| {
+            let parsed = parse_duration_us(delay.get_ref());
+            parsed.map_err(|error| self.diagnostics.error(delay.span().start, error)).ok()
+        });
+        let columns = import.columns.0.iter().map(|(name, header)| (name.clone(), header.get_ref().clone()));
+        ImportDefaults {
+            label_column: import.label_column.clone(),
+            label_time: import.label_time.clone(),
+            label_delay_us,
+            time_format: import.time_format.clone(),
+            columns: columns.collect(),
+        }
+    }
+}

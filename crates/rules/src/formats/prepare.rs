@@ -1,0 +1,188 @@
+//! Prepares the fields that a caller sent for a policy's procedure: computes `[event.inputs]` and replaces
+//! numbers with tokens.
+//!
+//! Preparation precedes routing, because it can change the partitioning key. It is not idempotent, so it runs
+//! once, on the node that executes the call. Followers forward the original request.
+
+use super::{
+    event_parameters,
+    tokens::{self, INVALID_NUMBER, NO_KEY, TokenKey},
+};
+use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
+use std::borrow::Cow;
+use tollgate_cel::budget;
+use tollgate_procedures::parameter::{ParameterError, value_of};
+use tollgate_schema::{
+    codec::{ParamReader, ParamWriter, RawParam},
+    record::is_of_type,
+    types::Type,
+    value::{Value, convert},
+};
+
+/// Converts a parameter set for [`EventTable::fields`] to one for [`EventTable::parameters`].
+pub fn parameters(
+    table: &EventTable,
+    trigger: &Trigger,
+    key: Option<&TokenKey>,
+    set: &[u8],
+) -> Result<Vec<u8>, ParameterError> {
+    let Some(inputs) = &table.inputs else { return tokens::tokenize(table, trigger, key, set) };
+    let mut reader = ParamReader::new(set)?;
+    if !inputs.fields.get(reader.total()..).is_some_and(|rest| rest.iter().all(|field| field.omittable)) {
+        return Err(ParameterError::count(&trigger.procedure, inputs.fields.len(), reader.total()));
+    }
+    let mut fields = Vec::with_capacity(inputs.fields.len());
+    for (position, field) in inputs.fields.iter().enumerate() {
+        let value = value_of(&reader.next_param()?.unwrap_or(RawParam::Omitted), field.column_type);
+        fields.push(value.map_err(|reason| field_error(table, position, reason))?);
+    }
+    reader.finish()?;
+    let mut out = Vec::with_capacity(2 * set.len());
+    let mut writer = ParamWriter::new(&mut out);
+    compute(table, inputs, key, fields)?.iter().for_each(|value| _ = writer.put_value(value));
+    writer.finish();
+    Ok(out)
+}
+
+/// Builds the event that a call with these [`EventTable::fields`] would store, without applying the policy's
+/// time bounds. NULL stands for a missing field. Returns the values and the event time.
+pub fn values(
+    table: &EventTable,
+    key: Option<&TokenKey>,
+    mut values: Vec<Value>,
+    now_us: i64,
+) -> Result<(Vec<Value>, i64), ParameterError> {
+    values.resize(table.fields().len(), Value::Null);
+    for (position, (value, field)) in values.iter_mut().zip(table.fields()).enumerate() {
+        fit(value, field.column_type).map_err(|reason| field_error(table, position, reason))?;
+    }
+    if let Some(inputs) = &table.inputs {
+        values = compute(table, inputs, key, values)?;
+    } else {
+        for &slot in &table.tokens {
+            values[slot] = token(table, key, slot, &values)?;
+        }
+    }
+    for (position, (value, bounds)) in values.iter_mut().zip(&table.bounds).enumerate() {
+        if value.is_null() {
+            *value = event_parameters::default_of(table, position, now_us)?;
+        }
+        bounds.check(value).map_err(|reason| column_error(table, position, reason))?;
+    }
+    values.resize(table.names.len(), Value::Null);
+    event_parameters::check_time_and_id(table, &mut values, now_us).map(|at_us| (values, at_us))
+}
+
+/// Converts a value in place, without copying a string that already fits.
+fn fit(value: &mut Value, wanted: Type) -> Result<(), String> {
+    match (&*value, wanted) {
+        (Value::Varchar(text), Type::Varchar { max, .. }) if text.len() <= max as usize => {}
+        _ if wanted.fixed_width().is_some() && is_of_type(value, wanted) => {}
+        _ => *value = convert(value, wanted).map_err(|error| error.to_string())?,
+    }
+    Ok(())
+}
+
+fn field_error(table: &EventTable, position: usize, reason: String) -> ParameterError {
+    ParameterError::value(&table.fields()[position].name, position, tokens::masked(table, reason))
+}
+
+fn column_error(table: &EventTable, slot: usize, reason: String) -> ParameterError {
+    let position = table.inputs.as_ref().and_then(|inputs| inputs.slots.iter().position(|it| *it == slot));
+    ParameterError::value(&table.names[slot], position.unwrap_or(slot), reason)
+}
+
+fn token(
+    table: &EventTable,
+    key: Option<&TokenKey>,
+    slot: usize,
+    slots: &[Value],
+) -> Result<Value, ParameterError> {
+    let Value::Varchar(number) = &slots[slot] else { return Ok(Value::Null) };
+    let token = key.ok_or(NO_KEY).and_then(|key| key.token(number).ok_or(INVALID_NUMBER));
+    token.map(Value::Varchar).map_err(|reason| column_error(table, slot, reason.to_string()))
+}
+
+/// Returns the event's parameters. Those that default to the decision time stay NULL, so that a retry is
+/// equal to the original call.
+fn compute(
+    table: &EventTable,
+    inputs: &ComputedInputs,
+    key: Option<&TokenKey>,
+    fields: Vec<Value>,
+) -> Result<Vec<Value>, ParameterError> {
+    let columns = table.parameters.len();
+    let token_slots = || table.tokens.iter().copied().zip(columns + inputs.sources.len()..);
+    let mut slots = vec![Value::Null; columns + inputs.sources.len() + table.tokens.len()];
+    for (position, (value, &slot)) in fields.into_iter().zip(&inputs.slots).enumerate() {
+        let invalid = |reason| ParameterError::value(&inputs.fields[position].name, position, reason);
+        let source = slot.checked_sub(columns).map(|index| &inputs.sources[index]);
+        slots[slot] = match (value, source) {
+            (Value::Null, _) if !inputs.fields[position].nullable => Err(invalid("must not be NULL".into()))?,
+            (Value::Null, Some(source)) => source.default.clone(),
+            (Value::Null, None) if table.assignment(slot).is_none() => default_of(table, slot),
+            (value, _) => value,
+        };
+        source.map_or(Ok(()), |source| source.bounds.check(&slots[slot])).map_err(invalid)?;
+    }
+    for (slot, token_slot) in token_slots().filter(|(slot, _)| table.assignment(*slot).is_none()) {
+        slots[token_slot] = token(table, key, slot, &slots)?;
+    }
+    let mut slot = 0;
+    let assigned = budget::limit(INPUT_STEPS, || -> Result<(), ParameterError> {
+        for assignment in &inputs.assignments {
+            slot = assignment.slot;
+            let value = evaluate(table, inputs, assignment, &slots);
+            slots[slot] = value.map_err(|reason| column_error(table, slot, reason))?;
+            for (_, token_slot) in token_slots().filter(|(column, _)| *column == slot) {
+                slots[token_slot] = token(table, key, slot, &slots)?;
+            }
+        }
+        Ok(())
+    });
+    let too_costly = || format!("cannot be computed within {INPUT_STEPS} steps; send shorter values");
+    assigned.map_err(|_| column_error(table, slot, too_costly()))??;
+    token_slots().for_each(|(slot, token_slot)| slots.swap(slot, token_slot));
+    slots.truncate(columns);
+    Ok(slots)
+}
+
+fn default_of(table: &EventTable, slot: usize) -> Value {
+    if table.now_values.contains(&slot) { Value::Null } else { table.defaults[slot].clone() }
+}
+
+/// Returns the value of a computed column, before tokenization.
+fn evaluate(
+    table: &EventTable,
+    inputs: &ComputedInputs,
+    Assignment { slot, formula, .. }: &Assignment,
+    slots: &[Value],
+) -> Result<Value, String> {
+    let (column, is_tokenized) = (&table.parameters[*slot], table.tokens.contains(slot));
+    // A caller can send a token in place of a number. Expressions must not mistake it for the number.
+    let holds_token = |value: &Value| matches!(value, Value::Varchar(text) if is_token(text));
+    let mut sent_tokens =
+        formula.variables.iter().filter(|read| inputs.secrets.contains(*read) && holds_token(&slots[**read]));
+    let mut visible = Cow::from(slots);
+    if !is_tokenized {
+        sent_tokens.by_ref().for_each(|read| visible.to_mut()[*read] = Value::Null);
+    } else if holds_token(&slots[*slot]) {
+        return Ok(slots[*slot].clone());
+    }
+    let mut value = formula.evaluate(&visible).ok_or("cannot be computed: a number is too large")?;
+    // The decision time replaces an omitted event time, but not an invalid one.
+    let is_time_sent = *slot == table.time && formula.variables.iter().any(|read| !slots[*read].is_null());
+    if value.is_null() && column.nullable && !is_time_sent {
+        value = default_of(table, *slot);
+    } else if value.is_null() {
+        let cause = formula.missing(&visible).filter(|missing| missing.expression != column.name);
+        return Err(cause.map_or("is missing".to_string(), |cause| format!("cannot be computed: {cause}")));
+    } else if !is_tokenized {
+        let unfit = |reason| tokens::masked(table, format!("the computed value does not fit: {reason}"));
+        fit(&mut value, column.column_type).map_err(unfit)?;
+    }
+    if sent_tokens.next().is_some() && !holds_token(&value) {
+        return Err("cannot be computed from a token; send the number".to_string());
+    }
+    Ok(value)
+}

@@ -1,0 +1,74 @@
+//! Finds the fields of a message that a policy does not read, and recognizes likely misspellings among them.
+
+use super::{json_event::MessageError, member_error};
+use crate::model::{Input, UnknownFields};
+use smallvec::SmallVec;
+use tollgate_schema::suggest::nearest;
+
+/// The start of the reason in every error and warning.
+pub const UNKNOWN_FIELD: &str = "unknown field";
+
+/// The number of unknown fields per object that are examined for misspellings.
+const NAMES_MAX: usize = 256;
+/// The number of edit distances that are computed per object.
+const COMPARISONS_MAX: usize = 16;
+const NAME_BYTES_MAX: usize = 64;
+
+/// The length and character set of a name, which rule out most pairs without computing an edit distance.
+#[derive(Clone, Copy)]
+struct Outline {
+    length: u32,
+    characters: u64,
+}
+
+impl Outline {
+    fn of(name: &str) -> Outline {
+        let bytes = name.bytes().take(NAME_BYTES_MAX).filter(|byte| !matches!(byte, b'_' | b'-'));
+        bytes.fold(Outline { length: 0, characters: 0 }, |outline, byte| Outline {
+            length: outline.length + 1,
+            characters: outline.characters | 1 << (byte.to_ascii_uppercase() % 64),
+        })
+    }
+
+    fn resembles(self, other: Outline) -> bool {
+        let edits = 1 + self.length / 8;
+        self.length.abs_diff(other.length) <= edits
+            && (self.characters ^ other.characters).count_ones() <= 2 * edits
+    }
+}
+
+/// Checks the field `names` of the object at the path `parent`. Returns a warning if an unknown field
+/// resembles a missing one.
+///
+/// # Errors
+///
+/// Fails on any unknown field if `mode` rejects them.
+pub fn check<'a>(
+    mode: UnknownFields,
+    inputs: &[Input],
+    parent: &[String],
+    names: impl Iterator<Item = &'a str> + Clone,
+) -> Result<Option<MessageError>, MessageError> {
+    if mode == UnknownFields::Ignore {
+        return Ok(None);
+    }
+    let expected: SmallVec<[&str; 32]> =
+        inputs.iter().filter_map(|input| Some(input.path.strip_prefix(parent)?.first()?.as_str())).collect();
+    let missing = expected.iter().filter(|wanted| names.clone().all(|name| name != **wanted));
+    let missing: SmallVec<[_; 16]> = missing.map(|name| (*name, Outline::of(name))).collect();
+    let mut unknown = names.filter(|name| expected.iter().all(|wanted| wanted != name));
+    let pairs = unknown.clone().take(NAMES_MAX).flat_map(|name| {
+        let outline = Outline::of(name);
+        missing.iter().filter(move |(_, other)| outline.resembles(*other)).map(move |it| (name, it.0))
+    });
+    let error = |name: &str, remedy: &str| {
+        let parent = String::from_iter(parent.iter().flat_map(|outer| [outer.as_str(), "."]));
+        member_error(format!("{parent}{name:.NAME_BYTES_MAX$}"), format!("{UNKNOWN_FIELD}; {remedy}"))
+    };
+    let misspelled = pairs.take(COMPARISONS_MAX).find(|(name, wanted)| nearest(name, [*wanted]).is_some());
+    let warning = misspelled.map(|(name, wanted)| error(name, &format!("did you mean {wanted}?")));
+    match unknown.next().filter(|_| mode == UnknownFields::Reject) {
+        Some(name) => Err(warning.unwrap_or_else(|| error(name, "remove it, or add it to the policy"))),
+        None => Ok(warning),
+    }
+}

@@ -1,0 +1,107 @@
+//! Dry runs: the read-only procedure `<procedure>.dry_run` returns the decision that an event would receive,
+//! together with its features and model scores.
+
+use super::{
+    buffers::Buffers,
+    decide,
+    evaluation::Positions,
+    inputs::Stores,
+    stored_decision::{IdentifiedDecision, StoredDecision},
+};
+use crate::{
+    formats::{event_parameters, json_response},
+    model::{Policy, Trigger},
+};
+use serde_json::Value as Json;
+use std::sync::Arc;
+use tollgate_cel::{Observations, budget};
+use tollgate_procedures::{
+    abort::Abort,
+    procedure::{Code, Kind, Procedure},
+    results::{Results, TableHeader},
+    transaction::{MultiTx, Tx},
+};
+use tollgate_schema::types::VARCHAR_DEFAULT;
+
+/// The columns that follow the policy's response fields. Each contains a JSON object.
+pub const DETAIL_COLUMNS: [&str; 2] = ["features", "models"];
+
+/// The budget for the features, which also bounds their size.
+const DETAIL_STEPS: u64 = budget::EVENT_STEPS / 10;
+
+impl Trigger {
+    /// Returns the name of the policy's dry-run procedure.
+    pub fn dry_run_procedure(&self) -> String {
+        format!("{}.dry_run", self.procedure)
+    }
+}
+
+/// Builds the dry-run counterpart of a policy's `decision` procedure.
+pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure {
+    let (name, policy) = (policy.trigger.dry_run_procedure(), policy.clone());
+    let read = |policy: &Policy, parameters: &[u8], now_us| {
+        event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())
+    };
+    let code = if decision.kind == Kind::Multi {
+        Code::Multi(Box::new(move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
+            let (now_us, checkpoint) = (tx.now_us(), tx.checkpoint());
+            let event = read(&policy, parameters, now_us)?;
+            let home = decide::home_partition(&policy.event, tx, &event)?;
+            let stored = decide::check_retry_everywhere(&policy, tx, home, &event)?;
+            let all = Vec::from_iter(tx.stores().iter().map(|store| &**store));
+            respond(
+                &policy,
+                Stores { home: all[home], all: &all, now_us, checkpoint },
+                event,
+                stored,
+                results,
+            )
+        }))
+    } else {
+        Code::Single(Box::new(move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
+            let event = read(&policy, parameters, tx.now_us())?;
+            let stored = decide::check_retry(&policy.event, tx, &event)?;
+            respond(&policy, Stores::of(tx), event, stored, results)
+        }))
+    };
+    let mut procedure = Procedure::new(&name, decision.parameters.clone(), decision.kind, code).read_only();
+    (procedure.reads_tables, procedure.is_bounded) = (decision.reads_tables.clone(), decision.is_bounded);
+    procedure.prepared_parameters.clone_from(&decision.prepared_parameters);
+    procedure
+}
+
+/// Writes the result row. As in a real call, an event that was already decided gets its `stored` decision.
+fn respond(
+    policy: &Policy,
+    stores: Stores<'_>,
+    mut event: event_parameters::Event,
+    stored: Option<Box<IdentifiedDecision<'_>>>,
+    results: &mut Results<'_>,
+) -> Result<(), Abort> {
+    let id = event.id;
+    let decision = match stored {
+        Some(stored) => stored.decision,
+        None => {
+            event_parameters::resolve_time(&policy.event, &mut event, stores.now_us)?;
+            decide::assess(policy, stores, event, &mut Positions::new(), &mut Buffers::default())?
+        }
+    };
+    let details = budget::limit(DETAIL_STEPS, || details(policy, &decision));
+    let details = details.map_err(|error| Abort::User(error.to_string()))?.unwrap_or_default();
+    let mut values = decide::response_row(&policy.outputs, id, decision);
+    values.extend(details.map(|json| json.to_string().as_str().into()));
+    let fields = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
+    let header = TableHeader::new(fields.chain(DETAIL_COLUMNS.map(|name| (name, VARCHAR_DEFAULT))));
+    results.one_row(&header, |row| values.iter().for_each(|value| _ = row.put_value(value)));
+    Ok(())
+}
+
+/// Returns the features and model scores, or `None` if other rules made the decision.
+fn details(policy: &Policy, decision: &StoredDecision<'_>) -> Option<[Json; 2]> {
+    let (logic, StoredDecision { event, at_us, .. }) = (&policy.logic, decision);
+    let is_own = (policy.id.ruleset, &*policy.id.name) == (decision.ruleset, &*decision.policy);
+    let observations =
+        Observations::decode(&logic.program, &decision.observations).ok().filter(|_| is_own)?;
+    let scores = logic.program.model_scores(event, *at_us, &observations).collect();
+    Some([json_response::features(logic, event, *at_us, &observations).into(), scores])
+}

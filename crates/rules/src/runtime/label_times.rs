@@ -1,0 +1,188 @@
+//! Hides a label from events that are dated before it became known.
+//!
+//! An event's row holds its latest label, and its decision holds a log of the labels that came with a time.
+//! Each table has a [`Horizon`], after which all of its labels are known. An event at or after the horizon
+//! reads rows as they are. Any other event reads copies of the affected rows, with the labels of its time.
+
+use super::{
+    buffers::with_key,
+    labels,
+    stored_decision::{DecisionHeader, LabelRecord},
+    system_tables::{IndexKey, Partitions},
+};
+use crate::model::{DecisionId, LabeledHistory, SystemTables, decision_id, hex, text_of};
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{
+        Tables, TollgateCounters, TollgateCountersRef, TollgateDecisions, TollgateDecisionsRef,
+    },
+};
+use tollgate_schema::{
+    record::column_value,
+    row::{RowBuf, RowRef},
+};
+use tollgate_storage::{Store, Timeline, key};
+
+/// Returns the label that an event at `at_us` sees. `log` holds the records of one column, oldest first.
+///
+/// Among labels with a time, the latest known one applies, regardless of the order of arrival. A label
+/// without a time supersedes everything that was recorded before it.
+pub fn label_at<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>, at_us: i64) -> Option<&'l str> {
+    let known = current(log).into_iter().filter(|record| record.visible_us() <= Some(at_us));
+    known.max_by_key(|record| record.known_us)?.label.as_deref()
+}
+
+/// Returns the records of one column that no later record has superseded.
+pub fn current<'l>(log: impl Iterator<Item = &'l LabelRecord<'l>>) -> SmallVec<[&'l LabelRecord<'l>; 4]> {
+    let mut current = SmallVec::<[&LabelRecord<'_>; 4]>::new();
+    for record in log {
+        // Importing a file again with another delay corrects the time of its labels.
+        let is_corrected = |old: &LabelRecord<'_>| record.is_imported && old.label == record.label;
+        current
+            .retain(|old| record.known_us.is_some() && old.known_us != record.known_us && !is_corrected(old));
+        current.push(record);
+    }
+    current
+}
+
+/// Upper bounds on the label times of a table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Horizon {
+    /// The time at which all labels are known.
+    pub known_us: i64,
+    /// The longest time between an event and its label.
+    pub delay_us: i64,
+}
+
+impl Horizon {
+    /// The horizon of a table without label times.
+    pub const NONE: Horizon = Horizon { known_us: i64::MIN, delay_us: 0 };
+
+    /// Extends the horizon to a label of an event at `at_us`.
+    pub fn include(&mut self, at_us: i64, record: &LabelRecord<'_>) {
+        let Some(known_us) = record.visible_us() else { return };
+        self.known_us = self.known_us.max(known_us);
+        self.delay_us = self.delay_us.max(known_us.saturating_sub(at_us));
+    }
+
+    /// Returns the names of the counters that store a table's horizon.
+    pub(crate) fn counter_names(table: &str) -> [String; 2] {
+        ["time", "delay"].map(|bound| format!("label {bound} {}", hex(&decision_id(table, ""))))
+    }
+
+    /// Extends the stored horizon of a table. Every partition has a copy.
+    pub fn store(self, table: &str, partitions: &mut Partitions<'_, '_>) -> Result<(), Abort> {
+        if self == Horizon::NONE {
+            return Ok(());
+        }
+        for (name, bound) in Horizon::counter_names(table).iter().zip([self.known_us, self.delay_us]) {
+            for partition in 0..partitions.count() {
+                let mut tx = partitions.at(partition);
+                if tx.read().tollgate_counters().get(name).is_none_or(|row| row.next_number() < bound) {
+                    tx.tollgate_counters().upsert(TollgateCounters { name, next_number: bound })?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A source of label logs: the stored decisions, or the state of a backtest.
+pub trait LabelLogs {
+    /// Returns the horizon of a history's table.
+    fn horizon(&self, history: &LabeledHistory) -> Horizon;
+    /// Returns the label log of the event with this `id` and `row`, which is in `store`.
+    fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, row: RowRef<'_>) -> Vec<LabelRecord<'a>>;
+}
+
+/// The label logs of the stored decisions.
+pub(crate) struct StoredLogs<'a> {
+    pub(crate) tables: &'a SystemTables,
+    pub(crate) home: &'a Store,
+}
+
+impl LabelLogs for StoredLogs<'_> {
+    fn horizon(&self, history: &LabeledHistory) -> Horizon {
+        let (table, [time, delay]) = (self.tables.table_id(TollgateCounters::ID), &history.counters);
+        let read = |name: &str| {
+            let row = with_key(|key| {
+                key::push_text(Some(name.as_bytes()), key);
+                self.home.find(table, key)
+            })?;
+            Some(TollgateCountersRef::from(self.home.row(table, row)).next_number())
+        };
+        let stored = || Some(Horizon { known_us: read(time)?, delay_us: read(delay)? });
+        if self.home.count(table) == 0 { Horizon::NONE } else { stored().unwrap_or(Horizon::NONE) }
+    }
+
+    fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, _: RowRef<'_>) -> Vec<LabelRecord<'a>> {
+        let row = IndexKey::of(id).find(store, self.tables.table_id(TollgateDecisions::ID));
+        let header =
+            row.and_then(|row| DecisionHeader::read(TollgateDecisionsRef::from(row).decision()).ok());
+        header.and_then(|header| header.extras().ok()).map_or_else(Vec::new, |extras| extras.labels)
+    }
+}
+
+/// The rows of one history that had other labels at the time of an event.
+pub(crate) struct EarlierRows {
+    /// The indexes of the entity and its history.
+    pub(crate) source: (usize, usize),
+    /// The earlier version of each row, by the address of the stored row. The store is borrowed for the whole
+    /// evaluation, so rows do not move.
+    rows: FxHashMap<usize, RowBuf>,
+}
+
+impl EarlierRows {
+    /// Finds the rows of `timeline` after `since_us` whose labels were different at `at_us`.
+    #[inline(never)]
+    pub(crate) fn find(
+        history: &LabeledHistory,
+        timeline: Timeline<'_>,
+        logs: &dyn LabelLogs,
+        since_us: i64,
+        at_us: i64,
+    ) -> Option<EarlierRows> {
+        let mut rows = FxHashMap::default();
+        for stores in timeline.stores.chunks(1) {
+            Timeline { stores, ..timeline }.visit(i64::MAX, |row| {
+                let earlier = earlier_row(history, stores[0], row, logs, at_us);
+                rows.extend(earlier.map(|earlier| (row.fixed.as_ptr().addr(), earlier)));
+                row.integer(history.path.time_offset, 8) > since_us
+            });
+        }
+        (!rows.is_empty()).then_some(EarlierRows { source: history.source, rows })
+    }
+
+    /// Returns the version of a stored row that the event sees.
+    pub(crate) fn version_of<'a>(&'a self, row: RowRef<'a>) -> RowRef<'a> {
+        self.rows.get(&row.fixed.as_ptr().addr()).map_or(row, RowBuf::as_ref)
+    }
+}
+
+fn earlier_row(
+    history: &LabeledHistory,
+    store: &Store,
+    row: RowRef<'_>,
+    logs: &dyn LabelLogs,
+    at_us: i64,
+) -> Option<RowBuf> {
+    let table = store.catalog().table(history.path.table);
+    // Removing a label has no time, so NULL is the same for all events.
+    if history.columns.iter().all(|column| column_value(table, row, *column).is_null()) {
+        return None;
+    }
+    let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
+    let (log, mut earlier) = (logs.log(store, &id, row), None::<RowBuf>);
+    for &column in &history.columns {
+        let log = log.iter().filter(|record| record.is_for(&table.columns[column].name));
+        if log.clone().any(|record| record.visible_us() > Some(at_us)) {
+            let row = earlier.as_ref().map_or(row, RowBuf::as_ref);
+            let with = |label| labels::with_label(table, row, column, label, at_us).ok();
+            // An old label may no longer fit its column.
+            earlier = with(label_at(log, at_us)).or_else(|| with(None));
+        }
+    }
+    earlier
+}
