@@ -104,3 +104,4 @@ CREATE INDEX promotions_of_card ON promotions (card_token, at);
 CREATE INDEX promotions_of_device ON promotions (device_id, at);
 CREATE INDEX promotions_of_address ON promotions (ip, at);
 CREATE INDEX promotions_of_referrer ON promotions (referrer_id, at);
+CREATE INDEX promotions_of_mailbox ON promotions (email, at);
