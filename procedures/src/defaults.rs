@@ -56,8 +56,8 @@ pub fn retired_stub(procedure: &Procedure) -> Procedure {
         Code::Single(_) => Code::Single(Box::new(move |_, _, _| reject())),
         Code::Multi(_) => Code::Multi(Box::new(move |_, _, _| reject())),
     };
-    let parameters = procedure.parameters.clone();
-    Procedure::new(&procedure.name, parameters, procedure.kind, code).bounded()
+    let stub = Procedure::new(&procedure.name, procedure.parameters.clone(), procedure.kind, code);
+    Procedure { prepared_parameters: procedure.prepared_parameters.clone(), ..stub }.bounded()
 }
 
 fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedure {
@@ -93,7 +93,11 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
     let parameters = parameters.iter().enumerate();
     let parameters = parameters.map(|(position, &column)| parameter(def, column, position, action)).collect();
     let procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
-    if action == Action::Select { procedure.read_only() } else { procedure }
+    if action != Action::Select {
+        return procedure;
+    }
+    let result_types = vec![def.visible().iter().map(|column| column.column_type).collect()];
+    Procedure { result_types, ..procedure.read_only() }
 }
 
 fn parameter(def: &TableDef, column: usize, position: usize, action: Action) -> Parameter {

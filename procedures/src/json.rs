@@ -38,7 +38,7 @@ pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
 /// Fails if the value has an incompatible type, is out of range or is too long.
 pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
     // VoltDB has no boolean type and uses TINYINT instead.
-    if let (Type::TinyInt, "true" | "false") = (declared, text) {
+    if let (Type::Boolean | Type::TinyInt, "true" | "false") = (declared, text) {
         return Ok(Value::from(text == "true"));
     }
     let value = infer_value(text, declared)?;

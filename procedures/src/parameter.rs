@@ -312,6 +312,9 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
         (Type::Varchar { .. }, _) => {
             String::from_parameter(raw).map(|key| ring.partition_of_bytes(key.as_bytes()))
         }
+        (Type::Uuid, _) => {
+            value_of(raw, key_type).map(|key| ring.partition_of_bytes(key.to_string().as_bytes()))
+        }
         (Type::Varbinary { .. }, _) => {
             Vec::<u8>::from_parameter(raw).map(|key| ring.partition_of_bytes(&key))
         }

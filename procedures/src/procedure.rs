@@ -44,6 +44,10 @@ pub struct Procedure {
     /// The name. Lookups try an exact match first and then ignore case.
     pub name: String,
     pub parameters: Vec<Parameter>,
+    /// The column types of each result table, if known. The tables themselves have only physical types.
+    pub result_types: Vec<Vec<tollgate_schema::types::Type>>,
+    /// The parameters that `code` receives, if the server computes them from `parameters` before routing.
+    pub prepared_parameters: Option<Vec<Parameter>>,
     pub kind: Kind,
     /// Writes by a read-only procedure abort it.
     pub read_only: bool,
@@ -70,6 +74,8 @@ impl Procedure {
         Procedure {
             name: name.to_string(),
             parameters,
+            result_types: Vec::new(),
+            prepared_parameters: None,
             kind,
             read_only: false,
             internal: false,
@@ -80,6 +86,12 @@ impl Procedure {
             rules: Vec::new(),
             code,
         }
+    }
+
+    /// Returns the parameters of a call when it is routed. [`Kind::Single`] refers to these.
+    #[inline]
+    pub fn routed_parameters(&self) -> &[Parameter] {
+        self.prepared_parameters.as_ref().unwrap_or(&self.parameters)
     }
 
     /// Creates a single-partition procedure. `names` lists the parameter names in order. The first parameter

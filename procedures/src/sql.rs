@@ -126,6 +126,7 @@ fn compile(
         None => Kind::Multi,
     };
     let parameters = declare_parameters(&plans.parameters);
+    let result_types = plans.statements.iter().map(result_types).collect();
     let body = Body {
         name: declaration.name.clone(),
         parameters: parameters
@@ -136,6 +137,7 @@ fn compile(
         statements: plans.statements.into_iter().map(|statement| (header(&statement), statement)).collect(),
     };
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
+    procedure.result_types = result_types;
     procedure.read_only = !writes;
     // Prefetch string data too, because an UPDATE copies the whole row.
     procedure.reads_strings = true;
@@ -158,6 +160,13 @@ fn declare_parameters(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
         parameters.push(Parameter { name, column_type, nullable: true, omittable: false });
     }
     parameters
+}
+
+fn result_types(statement: &Statement) -> Vec<Type> {
+    match statement {
+        Statement::Query(query) => query.columns().iter().map(tollgate_sql::Column::column_type).collect(),
+        Statement::Write(_) => vec![Type::BigInt],
+    }
 }
 
 fn header(statement: &Statement) -> TableHeader {

@@ -169,6 +169,9 @@ pub struct Limits {
     pub disk_free_bytes: u64,
     /// Rows retained per stream and partition. 0 means no limit.
     pub stream_rows: u64,
+    /// Limit on the total size of the stored model files.
+    #[serde(deserialize_with = "units::bytes")]
+    pub model_bytes: u64,
 }
 
 /// Retention of the responses that are stored for idempotency keys.
@@ -310,6 +313,7 @@ impl Default for Limits {
             memory_bytes: 0,
             disk_free_bytes: 1 << 30,
             stream_rows: 1_000_000,
+            model_bytes: 1 << 30,
         }
     }
 }

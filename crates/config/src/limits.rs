@@ -345,6 +345,18 @@ pub const BROWSER_SESSIONS_PER_USER_MAX: usize = 20;
 /// Maximum deployed or pulled rulesets recorded in a pack directory.
 pub const PACK_BASES_MAX: usize = 500;
 
+/// Maximum model files that one request loads for a pack: 16 for the active version and 16 for its shadow.
+pub const PACK_MODEL_REFERENCES_MAX: usize = 32;
+
+/// Maximum inactive pack versions whose parsed models are cached.
+pub const RECENT_MODEL_SETS_MAX: usize = 4;
+
+/// CPU time limit for the test cases of a deployment. Other deployments with tests wait for them.
+pub const PACK_TESTS_MAX_MS: u64 = 20_000;
+
+/// Maximum events and rows in the test cases of a deployment, which are held in the server's memory.
+pub const PACK_TEST_STEPS_MAX: u64 = 100_000;
+
 /// Maximum user names tracked for failed logins. Beyond it, the names of nonexistent users are dropped.
 pub const LOGIN_NAMES_MAX: usize = 10_000;
 

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, anyhow, ensure};
 use std::{fs, path::Path};
-use tollgate_rules::bundled::PackFiles;
+use tollgate_rules::{bundled::PackFiles, model_store};
 use tollgate_schema::{catalog::PackDef, ddl::DDL_BYTES_MAX};
 
 /// Extensions of the files that belong to a pack. Model files are included only if a policy references them.
@@ -13,7 +13,7 @@ pub fn name_of(directory: &Path) -> String {
     directory.file_name().map(|name| name.to_string_lossy().replace('-', "_")).unwrap_or_default()
 }
 
-/// Reads the pack in a directory.
+/// Reads the pack in a directory. Its model files become references; see [`model_store::add_local`].
 ///
 /// # Errors
 ///
@@ -59,16 +59,27 @@ pub fn read(directory: &Path) -> Result<PackDef> {
     let mut pack = PackDef { name, files };
     let models = tollgate_rules::model_files(&pack);
     for (file, path) in others.into_iter().filter(|(file, _)| models.contains(file)) {
-        let too_large = format!("model {file} makes pack {display_path} larger than {DDL_BYTES_MAX} bytes");
-        ensure!(fs::metadata(&path)?.len() < DDL_BYTES_MAX as u64, "{too_large}; train a smaller model");
-        let content = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        let text = tollgate_cel::models::model_text(&file, &content);
-        bytes += text.len() as u64;
-        ensure!(bytes < DDL_BYTES_MAX as u64, "{too_large} when encoded as text; train a smaller model");
-        pack.files.push((file, text));
+        let reference = model_store::add_local(&file, read_model(&path)?);
+        pack.files.push((file, reference));
     }
     pack.files.sort_unstable();
     Ok(pack)
+}
+
+/// Reads a model file.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable or too large.
+pub fn read_model(path: &Path) -> Result<Vec<u8>> {
+    let (name, limit) = (path.display(), model_store::BYTES_MAX as u64);
+    let size = fs::metadata(path).with_context(|| format!("cannot read {name}"))?.len();
+    ensure!(
+        size <= limit,
+        "model {name} has {size} bytes, but the limit is {} MiB; train a smaller model",
+        limit >> 20
+    );
+    fs::read(path).with_context(|| format!("cannot read {name}"))
 }
 
 /// Writes a pack to a new directory. Returns `false` without writing if the directory exists, which preserves
@@ -112,10 +123,11 @@ mod tests {
         write(&directory, &[("sample.json", "{}"), ("../outside.json", "{}")]).unwrap();
         fs::write(directory.join("p.toml"), policy).unwrap();
         fs::write(directory.join("a.onnx"), [0xFF, 0]).unwrap();
-        let expected = [("a.onnx", "/wA="), ("p.toml", policy)].map(|(a, b)| (a.into(), b.into()));
+        let reference = format!("sha256:{}", model_store::hash(&[0xFF, 0]));
+        let expected = [("a.onnx", &*reference), ("p.toml", policy)].map(|(a, b)| (a.into(), b.into()));
         assert_eq!(read(&directory).unwrap().files, expected);
-        fs::write(directory.join("a.onnx"), vec![0; DDL_BYTES_MAX / 4 * 3]).unwrap();
-        assert!(read(&directory).is_err_and(|error| error.to_string().contains("model a.onnx makes")));
+        fs::File::create(directory.join("a.onnx")).unwrap().set_len((64 << 20) + 1).unwrap();
+        assert!(read(&directory).is_err_and(|error| error.to_string().contains("the limit is 64 MiB")));
     }
 
     #[test]

@@ -207,7 +207,7 @@ impl Engine {
         let catalog = partition.store().catalog();
         let has_changed = !Arc::ptr_eq(catalog, registry.catalog());
         if has_changed {
-            self.registry.switch_catalog(catalog);
+            self.registry.switch_catalog(partition.store());
         }
         has_changed
     }

@@ -12,6 +12,7 @@ pub mod privileges;
 pub mod registry;
 pub mod schema_change;
 pub mod seed_rows;
+pub mod stored_models;
 pub mod testing;
 
 pub use registry::{Registry, SharedRegistry};

@@ -17,15 +17,15 @@ use std::{
 use tollgate_cel::span_us;
 use tollgate_procedures::{Abort, json};
 use tollgate_rules::{
-    CompiledCatalog, Policy, PolicyName,
-    compile::TEST_SUFFIX,
+    CompiledCatalog, Diagnostic, Policy, PolicyName,
+    compile::{TEST_SUFFIX, recovery},
     formats::{
-        json_event::{self, MessageError},
-        json_response,
+        json_event, json_response, prepare,
         tokens::{self, TokenKey},
     },
     runtime::{
-        labels::{EventLabel, Label, LabelReport},
+        dry_run::DETAIL_COLUMNS,
+        labels::{EventLabel, Label, LabelReport, LabelValue},
         lists::{self, EntryText},
         schedules::{ScheduleStep, entity_keys},
         timers::TimersFire,
@@ -35,10 +35,13 @@ use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
     record::default_value,
-    suggest::{did_you_mean, nearest},
+    suggest::did_you_mean,
     types::Type,
     value::{Value, timestamp},
 };
+
+/// The number of entities that a scheduled policy evaluates per step.
+const SCHEDULE_BATCH: usize = 16;
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -76,12 +79,27 @@ struct Event {
     body: Json,
     /// Labels to apply before this event, keyed by column and then by event ID.
     #[serde(default)]
-    labels: BTreeMap<String, BTreeMap<String, String>>,
+    labels: BTreeMap<String, BTreeMap<String, LabelValue>>,
     /// The expected number of alerts before this event.
     alerts: Option<usize>,
     /// The expected response fields. Other fields are not checked.
     #[serde(default)]
     expect: serde_json::Map<String, Json>,
+    /// The expected values of features and scores of models.
+    #[serde(default)]
+    features: serde_json::Map<String, Json>,
+}
+
+/// The tolerance for a fractional feature, relative to values above 1.
+const FEATURE_TOLERANCE: f64 = 1e-6;
+
+/// Returns the syntax errors, unknown keys and wrong types in all test files of a pack.
+pub fn errors(pack: &PackDef) -> Vec<Diagnostic> {
+    let mut found = Vec::new();
+    for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
+        recovery::parse::<CaseFile>(file, &tokens::expand(text), &mut found);
+    }
+    found
 }
 
 fn once() -> NonZeroU32 {
@@ -111,6 +129,18 @@ pub struct CasesError {
 ///
 /// Fails if a test file is malformed or has no corresponding policy.
 pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, CasesError> {
+    run_interruptibly(registry, pack, &mut || Ok(()))
+}
+
+/// A callback that runs before each unit of work. To stop the tests, it must fail from then on.
+pub type Step<'a> = &'a mut dyn FnMut() -> Result<(), String>;
+
+/// Like [`run`], but also fails if `step` does.
+pub fn run_interruptibly(
+    registry: &Registry,
+    pack: &PackDef,
+    step: Step<'_>,
+) -> Result<Vec<CaseOutcome>, CasesError> {
     let mut outcomes = Vec::new();
     let data = CompiledCatalog::from(registry.catalog().clone());
     for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
@@ -123,7 +153,8 @@ pub fn run(registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>, Case
             let policy = policy.ok_or_else(|| {
                 file_error(format!("{policy_file} does not define a policy that accepts events"))
             })?;
-            let failure = run_case(registry.bind(data.clone()), &policy, &case).err();
+            let failure = run_case(registry.bind(data.clone()), &policy, &case, step).err();
+            step().map_err(file_error)?;
             outcomes.push(CaseOutcome { file: file.clone(), name: case.name, failure });
         }
     }
@@ -137,7 +168,7 @@ fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Poli
     policies.into_iter().find(|policy| policy.id.name == name && policy.id.pack == pack.name)
 }
 
-fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), String> {
+fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) -> Result<(), String> {
     let mut database = Database::new(registry);
     // The clock is monotonic, so the setup must run before the time of the first event.
     let first = case.events.first().ok_or("the test case has no events")?;
@@ -152,6 +183,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
     }
     for (table, rows) in &case.rows {
         for row in rows {
+            step()?;
             insert(&mut database, table, row)?;
         }
     }
@@ -167,10 +199,12 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
         let every_us = event.every.as_deref().map_or(Ok(0), span_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
         for time in 0..event.times.get() {
+            step()?;
             let location =
                 if event.times.get() > 1 { format!(", repetition {}", time + 1) } else { String::new() };
             let location = format!("event {}{location}", number + 1);
-            let at_us = at_us + i64::from(time) * every_us;
+            let at_us = i64::from(time).checked_mul(every_us).and_then(|offset| offset.checked_add(at_us));
+            let at_us = at_us.ok_or_else(|| format!("{location}: the time is out of range"))?;
             if at_us < latest_us && !policy.event.is_time_given {
                 return Err(format!(
                     "{location}: events must be in time order because this policy does not accept an event \
@@ -178,13 +212,14 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
                 ));
             }
             latest_us = latest_us.max(at_us);
-            fire_timers(&mut database, policy, at_us).map_err(|error| format!("{location}: {error}"))?;
+            fire_timers(&mut database, policy, at_us, step)
+                .map_err(|error| format!("{location}: {error}"))?;
             if time == 0 {
-                prepare(&mut database, policy, event, at_us)
+                prepare(&mut database, policy, event, at_us, step)
                     .map_err(|error| format!("{location}: {error}"))?;
             }
             database.now_us = at_us;
-            let response = submit_event(&mut database, policy, &event.body, &mut ids)
+            let response = submit_event(&mut database, policy, event, &mut ids)
                 .map_err(|error| format!("{location}: {error}"))?;
             for (member, expected) in &event.expect {
                 let Some(actual) = response.get(member) else {
@@ -201,12 +236,17 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case) -> Result<(), Stri
 }
 
 /// Applies the `labels`, `run` and `alerts` steps that precede an event.
-fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) -> Result<(), Abort> {
+fn prepare(
+    database: &mut Database,
+    policy: &Policy,
+    event: &Event,
+    at_us: i64,
+    step: Step<'_>,
+) -> Result<(), Abort> {
     // Each call advances the clock by a microsecond. Start early so that the event still runs at `at_us`.
     database.now_us = at_us - 1000;
     for (column, labels) in &event.labels {
-        let labels =
-            labels.iter().map(|(id, label)| EventLabel { id: id.clone(), label: Some(label.clone()) });
+        let labels = labels.iter().map(|(id, label)| EventLabel::new(id, Some(label)));
         let call = Label { policy: policy.into(), column: Some(column.clone()), labels: labels.collect() };
         let LabelReport { unknown, ambiguous } = database.call_system(&call)?;
         if let Some(id) = unknown.first().or(ambiguous.first()) {
@@ -220,7 +260,12 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
             &database.read_snapshots(),
             &mut || (),
         )?;
-        database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
+        step().map_err(Abort::user)?;
+        for keys in keys.chunks(SCHEDULE_BATCH) {
+            step().map_err(Abort::user)?;
+            let (policy, keys) = (policy.clone(), keys.to_vec());
+            database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
+        }
     }
     if let Some(expected) = event.alerts {
         let rows = |stream| database.table(&database.catalog().table(stream).name).rows.len();
@@ -236,7 +281,7 @@ fn prepare(database: &mut Database, policy: &Policy, event: &Event, at_us: i64) 
 }
 
 /// Fires all timers that are due by `at_us`, advancing the clock to each due time in turn.
-fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(), Abort> {
+fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64, step: Step<'_>) -> Result<(), Abort> {
     if !policy.has_follow_ups() {
         return Ok(());
     }
@@ -247,6 +292,7 @@ fn fire_timers(database: &mut Database, policy: &Policy, at_us: i64) -> Result<(
         }
         let Some(due_us) = fired.next_us.filter(|due_us| *due_us <= at_us) else { return Ok(()) };
         database.now_us = due_us;
+        step().map_err(Abort::user)?;
     }
 }
 
@@ -285,41 +331,28 @@ fn matches_expected(actual: &RawValue, expected: &Json) -> bool {
     }
 }
 
-/// Rejects an unused field whose name resembles that of a missing input field. Unused fields are normally
-/// allowed, but a typo could make a case pass without exercising the rules.
-fn check_spelling(object: &Json, paths: &[&[String]]) -> Result<(), String> {
-    let Some(members) = object.as_object() else { return Ok(()) };
-    let paths = || paths.iter().filter_map(|path| path.split_first());
-    for (name, member) in members {
-        let inner = Vec::from_iter(paths().filter(|(first, _)| *first == name).map(|(_, rest)| rest));
-        let absent = paths().map(|(first, _)| first.as_str()).filter(|first| !members.contains_key(*first));
-        if let Some(suggestion) = nearest(name, absent).filter(|_| inner.is_empty()) {
-            return Err(format!("the policy does not read body field {name}; did you mean {suggestion}?"));
-        }
-        check_spelling(member, &inner)?;
-    }
-    Ok(())
-}
-
 /// Submits an event and returns the response fields. The event time defaults to the database clock.
 ///
 /// `ids` holds the event ID and first entity key of each earlier event, to detect retries.
 fn submit_event(
     database: &mut Database,
     policy: &Policy,
-    body: &Json,
+    Event { body, features, .. }: &Event,
     ids: &mut BTreeSet<[String; 2]>,
 ) -> Result<BTreeMap<String, Box<RawValue>>, String> {
     let inputs = policy.trigger.http.as_ref().map(|http| &http.inputs);
     let inputs = inputs.or(policy.trigger.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs =
         inputs.ok_or("the policy needs an [http] or [kafka] section to define its message format")?;
-    check_spelling(body, &Vec::from_iter(inputs.iter().map(|input| &input.path[..])))?;
-    let mut parameters = Vec::new();
-    json_event::read(body.to_string().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
-        .map_err(|error: MessageError| error.to_string())?;
+    let (body, event, mut parameters) = (body.to_string(), &policy.event, Vec::new());
+    // A misspelled field fails the case, which could otherwise pass without exercising the rules.
+    if let Err(error) | Ok(Some(error)) =
+        json_event::read(body.as_bytes(), inputs, event.fields(), event.unknown_fields, &mut parameters)
+    {
+        return Err(error.to_string());
+    }
     let parameters =
-        tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), &parameters)
+        prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), &parameters)
             .map_err(|e| e.to_string())?;
     let parameters = ParamReader::new(&parameters).expect("the parameters were just encoded");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
@@ -336,9 +369,37 @@ fn submit_event(
     {
         *time = Value::Timestamp(explicit_time_us);
     }
+    if !features.is_empty() {
+        let dry_run = database.peek(&policy.trigger.dry_run_procedure(), parameters.clone());
+        check_features(&dry_run.map_err(|error| error.to_string())?.tables[0].rows[0], features)?;
+    }
     let Answer { tables } =
-        database.call(&policy.trigger.procedure, parameters).map_err(|error| error.to_string())?;
+        database.call_prepared(&policy.trigger.procedure, parameters).map_err(|error| error.to_string())?;
     let mut json = Vec::new();
-    json_response::write_json(&policy.outputs, &tables[0].rows[0], 0.0, &mut json);
+    json_response::write_json(policy, &tables[0].rows[0], 0.0, &mut json);
     Ok(serde_json::from_slice(&json).expect("the response is a JSON object"))
+}
+
+/// Compares the features and model scores in the result row of a dry run with their expected values.
+fn check_features(row: &[Value], expected: &serde_json::Map<String, Json>) -> Result<(), String> {
+    let parse =
+        |json: &Value| serde_json::from_str::<BTreeMap<String, Json>>(&json.to_string()).unwrap_or_default();
+    let all = BTreeMap::from_iter(row.iter().rev().take(DETAIL_COLUMNS.len()).flat_map(parse));
+    for (name, expected) in expected {
+        let Some(actual) = all.get(name) else {
+            let hint = did_you_mean(name, all.keys().map(String::as_str));
+            return Err(format!("the policy has no feature or model {name}{hint}"));
+        };
+        let matches = match actual.as_f64().zip(expected.as_f64()) {
+            Some((found, wanted)) if expected.is_f64() => {
+                (found - wanted).abs() <= FEATURE_TOLERANCE * wanted.abs().max(1.0)
+            }
+            Some((found, wanted)) if actual.is_f64() => found == wanted,
+            _ => actual == expected || actual.is_null() && expected == "?",
+        };
+        if !matches {
+            return Err(format!("feature {name} is {actual}, expected {expected}"));
+        }
+    }
+    Ok(())
 }

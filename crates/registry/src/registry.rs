@@ -34,13 +34,14 @@ use tollgate_rules::{
     },
     compile::pack_schema,
     deploy::conflicts::Conflict,
+    model_store::ModelSet,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
     ddl::{self, DdlError},
     suggest::did_you_mean,
 };
-use tollgate_storage::TokenColumns;
+use tollgate_storage::{Store, TokenColumns};
 
 /// An index into [`Registry::procedures`]. IDs are assigned deterministically but are never persisted.
 pub type ProcedureId = u16;
@@ -77,7 +78,7 @@ pub struct RegisteredProcedure {
     pub tables: Arc<[TableId]>,
     /// The resolved IDs of [`Procedure::reads_tables`].
     pub reads_tables: Vec<TableId>,
-    /// The policy that defines this procedure, if it is the decision procedure of a pack.
+    /// The policy that defines this procedure, if it is a decision procedure or its dry run.
     pub policy: Option<Arc<Policy>>,
     /// The policy that its compiled code evaluates.
     pub evaluated_policy: Option<Arc<Policy>>,
@@ -114,6 +115,16 @@ impl RegisteredProcedure {
     #[inline]
     pub fn rule_evaluator(&self) -> Option<&dyn RuleEvaluator> {
         self.evaluated_policy.as_deref().map(|policy| policy as &dyn RuleEvaluator)
+    }
+
+    /// Returns the policy whose decisions this procedure stores.
+    pub fn decision_policy(&self) -> Option<&Arc<Policy>> {
+        self.policy.as_ref().filter(|_| !self.procedure.read_only)
+    }
+
+    /// Returns the policy of a dry-run procedure.
+    pub fn dry_run_policy(&self) -> Option<&Arc<Policy>> {
+        self.policy.as_ref().filter(|_| self.procedure.read_only)
     }
 
     /// Returns the permission required to call this procedure without a `call:` grant.
@@ -194,6 +205,8 @@ pub struct Registry {
     /// The policies that compiled procedures evaluate, by procedure name.
     evaluated_policies: FxHashMap<String, Arc<Policy>>,
     policies: Policies,
+    /// Keeps the models of the packs loaded, so that the next schema change can compile them.
+    models: ModelSet,
     event_readers: EventReaders,
     token_columns: Option<Arc<TokenColumns>>,
     /// Planning errors of SQL procedures, by procedure name. Callers receive these errors.
@@ -215,6 +228,7 @@ impl Registry {
         let system_procedures = loaders::procedures()
             .into_iter()
             .chain(builtin::procedures())
+            .chain(crate::stored_models::procedures())
             .chain(tollgate_rules::system_procedures());
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
@@ -245,6 +259,7 @@ impl Registry {
             paths: FxHashMap::default(),
             evaluated_policies: FxHashMap::default(),
             policies: Policies::default(),
+            models: ModelSet::default(),
             event_readers: EventReaders::new(),
             token_columns: None,
             sql_errors: FxHashMap::default(),
@@ -395,7 +410,7 @@ impl Registry {
         let id = self.procedures.len() as ProcedureId;
         if origin != Origin::Retired {
             let http = policy.as_ref().and_then(|policy| policy.trigger.http.as_ref());
-            self.paths.extend(http.map(|http| (http.path.clone(), id)));
+            self.paths.extend(http.filter(|_| !procedure.read_only).map(|http| (http.path.clone(), id)));
             self.folded.insert(procedure.name.to_ascii_lowercase(), id);
             self.exact.insert(procedure.name.clone(), id);
         }
@@ -448,6 +463,11 @@ impl Registry {
         next
     }
 
+    /// Loads the models of the recovered partition 0, so that no transaction has to parse them.
+    pub fn with_models_of(self, store: &Store) -> Registry {
+        Registry { models: crate::stored_models::load(store), ..self }
+    }
+
     fn with_tables(&self, catalog: Arc<Catalog>) -> Registry {
         let mut next = Registry::empty(catalog);
         next.event_readers = self.event_readers.clone();
@@ -479,13 +499,16 @@ impl Registry {
             let existing = &registered.procedure;
             let is_compatible = |(updated, _, policy): &Derived| {
                 // Existing callers omit new parameters, so those must be optional.
-                let added = updated.parameters.strip_prefix(&existing.parameters[..]);
+                let added = [
+                    updated.parameters.strip_prefix(&existing.parameters[..]),
+                    updated.routed_parameters().strip_prefix(existing.routed_parameters()),
+                ];
                 // The token columns must match. Otherwise, an event that was parsed before a column became
                 // tokenized would be stored in plaintext as a dead letter.
                 let tokens = |policy: &Option<Arc<Policy>>| policy.as_ref().map(|it| it.event.tokens.clone());
                 updated.kind == existing.kind
                     && tokens(policy) == tokens(&registered.policy)
-                    && added.is_some_and(|added| added.iter().all(|new| new.omittable))
+                    && added.iter().all(|added| added.is_some_and(|it| it.iter().all(|new| new.omittable)))
             };
             match registered.origin {
                 Origin::Schema(_) => next.push(existing.clone(), registered.origin, None),
@@ -536,10 +559,13 @@ impl Registry {
             }
         }
         self.policies = catalog.policies();
+        self.models = catalog.models().clone();
         self.token_columns = tollgate_rules::formats::tokens::columns(&self.policies, catalog);
         let histories =
             tollgate_rules::casework::histories::procedures(&self.policies, self.event_readers.clone());
-        for procedure in tollgate_rules::policy_procedures(&self.policies).into_iter().chain(histories) {
+        let of_policies = tollgate_rules::policy_procedures(&self.policies).into_iter();
+        let of_policies = of_policies.chain([tollgate_analysis::import::procedure(&self.policies)]);
+        for procedure in of_policies.chain(tollgate_analysis::system_procedures()).chain(histories) {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));
         }
         procedures
@@ -553,7 +579,7 @@ impl Registry {
     /// Returns the policies of the decision procedures. Unlike [`Registry::policies`], they are available
     /// before the registry is bound to a stored catalog.
     pub fn decision_policies(&self) -> Policies {
-        self.named().filter_map(|registered| registered.policy.clone()).collect()
+        self.named().filter_map(|registered| registered.decision_policy().cloned()).collect()
     }
 
     /// Returns the definitions that determine which values are masked as personal.
@@ -642,7 +668,7 @@ impl Registry {
     /// Returns a warning for each policy that is unreachable because another policy has the same HTTP path.
     /// Older versions allowed such conflicts.
     pub fn path_warnings(&self) -> impl Iterator<Item = String> {
-        let policies = self.named().filter_map(|registered| registered.policy.as_ref());
+        let policies = self.named().filter_map(|registered| registered.decision_policy());
         policies.filter_map(|policy| {
             let path = &policy.trigger.http.as_ref()?.path;
             let owner = self.get(self.find_path(path)?).policy.as_ref()?;

@@ -9,6 +9,7 @@ mod topic_owners;
 use crate::{
     privileges::Grant,
     registry::{Registry, RegistryError},
+    stored_models,
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tollgate_procedures::{abort::Abort, builtin::logs, procedure::Kind, tasks::Task};
@@ -357,6 +358,9 @@ impl Task for SchemaChange {
                 store_declarations(store, declared, self.now_us)?;
             }
             self.rules.persist(store, partition == 0, self.now_us)?;
+            if partition == 0 {
+                stored_models::record_change(store, &self.before, self.now_us)?;
+            }
             self.emptied_logs
                 .iter()
                 .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;

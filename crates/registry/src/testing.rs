@@ -24,6 +24,7 @@ use tollgate_procedures::{
     system_call::{Message, SystemCall},
     transaction::{MultiTx, Tx},
 };
+use tollgate_rules::formats::{prepare, tokens::TokenKey};
 use tollgate_rules::runtime::lists::{self, ListChange, ListEntry};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -86,7 +87,24 @@ impl Database {
     /// procedures.
     #[track_caller]
     pub fn call(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
-        let (id, parameters) = (self.find(procedure), encode(parameters));
+        let mut parameters = encode(parameters);
+        let policy = self.registry.get(self.find(procedure)).policy.as_ref();
+        if let Some(policy) = policy.filter(|policy| policy.event.has_computed_inputs()) {
+            let key = TokenKey::for_test_cases();
+            parameters = prepare::parameters(&policy.event, &policy.trigger, Some(&key), &parameters)?;
+        }
+        self.route(procedure, parameters)
+    }
+
+    /// Like [`Database::call`], but for an event whose inputs have already been computed.
+    #[track_caller]
+    pub fn call_prepared(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
+        self.route(procedure, encode(parameters))
+    }
+
+    #[track_caller]
+    fn route(&mut self, procedure: &str, parameters: Vec<u8>) -> Result<Answer, Abort> {
+        let id = self.find(procedure);
         let partitions = match self.registry.get(id).procedure.kind {
             Kind::Single { parameter } => {
                 let partition = usize::from(self.partition_of_parameter(id, parameter, &parameters)?);
@@ -223,6 +241,14 @@ impl Database {
         self.registry.find(procedure).unwrap_or_else(|| panic!("unknown procedure {procedure}"))
     }
 
+    /// Calls a read-only procedure at the time of the next call, without advancing the clock.
+    pub(crate) fn peek(&mut self, procedure: &str, parameters: impl ToParameters) -> Result<Answer, Abort> {
+        let last_us = self.last_us;
+        let result = self.call_prepared(procedure, parameters);
+        self.last_us = last_us;
+        result
+    }
+
     fn partition_of_parameter(
         &self,
         id: ProcedureId,
@@ -231,7 +257,7 @@ impl Database {
     ) -> Result<u16, Abort> {
         let procedure = &self.registry.get(id).procedure;
         let raw = ParamReader::new(parameters).ok().and_then(|mut reader| reader.nth(parameter)?.ok());
-        let key = &procedure.parameters[parameter];
+        let key = &procedure.routed_parameters()[parameter];
         match raw {
             None => {
                 let given = ParamReader::new(parameters).map_or(0, |reader| reader.total());

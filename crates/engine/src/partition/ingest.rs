@@ -52,14 +52,14 @@ impl<'a> DeadLetter<'a> {
         let failure = Failure::from_abort(abort, catalog);
         // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
         // error formats.
-        let kafka = registered.policy.as_ref().and_then(|policy| policy.trigger.kafka.as_ref());
-        let reason = kafka.map_or_else(
-            || failure.voltdb_text(),
-            |kafka| match failure.parameter.as_ref().and_then(|invalid| kafka.inputs.get(invalid.position)) {
-                Some(input) => format!("{}: {}", input.member(), failure.text),
-                None => failure.to_string(),
-            },
-        );
+        let kafka = registered.policy.as_ref().and_then(|it| Some((&it.event, it.trigger.kafka.as_ref()?)));
+        let reason = match (kafka, &failure.parameter) {
+            (Some((event, kafka)), Some(invalid)) => {
+                format!("{}: {}", event.path_of(&kafka.inputs, &invalid.name), failure.text)
+            }
+            (Some(_), None) => failure.to_string(),
+            (None, _) => failure.voltdb_text(),
+        };
         (DeadLetter { record, reason }, CallOutcome::from_failure(&failure))
     }
 }

@@ -5,6 +5,7 @@
 //! - [`single`] runs one client call for a front end that awaits the reply.
 //! - [`stream_read`] delivers stream rows to readers.
 //! - [`schema_change`] applies schema changes.
+//! - [`models`] uploads, loads and removes model files.
 //! - [`latency`] records call latency.
 //! - [`slots`] provides admission control for slow work that runs alongside calls.
 //! - [`forwarded`] runs a forwarded request exactly once.
@@ -12,6 +13,7 @@
 pub mod change_control;
 pub mod forwarded;
 pub mod latency;
+pub mod models;
 pub mod router;
 pub mod schema_change;
 pub mod single;

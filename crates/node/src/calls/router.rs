@@ -4,6 +4,7 @@
 //! Every front end uses the router, so limits are enforced in one place, before a call reaches the state
 //! machine. It runs on the network threads.
 
+use crate::ports::log_throttle::ThrottledLog;
 use crate::runtime::{
     executor::Input,
     executors::{ExecutorStopped, Executors},
@@ -24,7 +25,7 @@ use tollgate_procedures::{
 use tollgate_registry::{Registry, SharedRegistry, registry::ProcedureId};
 use tollgate_rules::{
     Policy,
-    formats::tokens::{self, TokenKey},
+    formats::{json_event::MessageError, prepare, tokens::TokenKey},
 };
 use tollgate_schema::{
     codec::{ParamReader, RawParam},
@@ -78,6 +79,7 @@ pub struct CallRouter {
     stopping: AtomicBool,
     round_robin: AtomicUsize,
     token_key: Option<TokenKey>,
+    misspelling_logs: RwLock<std::collections::BTreeMap<String, ThrottledLog>>,
 }
 
 impl CallRouter {
@@ -97,6 +99,7 @@ impl CallRouter {
             stopping: AtomicBool::new(false),
             round_robin: AtomicUsize::new(0),
             token_key,
+            misspelling_logs: RwLock::default(),
         }
     }
 
@@ -206,28 +209,36 @@ impl CallRouter {
         self.token_key.as_ref()
     }
 
-    /// Replaces the values of tokenized parameters with their tokens. Returns `None` if the policy has no
-    /// token fields.
+    /// Logs that an event had a misspelled field. The rate is limited for each policy.
+    pub fn log_misspelling(&self, policy: &Policy, warning: &MessageError) {
+        let (policy, now_us) = (&policy.id.full_name, tollgate_sys::clock::stopwatch_us());
+        let due = self.misspelling_logs.write().entry(policy.clone()).or_default().try_acquire(now_us);
+        if let Some(suppressed) = due {
+            let warning = warning.to_string();
+            tracing::warn!(%policy, suppressed, "ignored a field of an event: {}", warning.escape_default());
+        }
+    }
+
+    /// Computes a policy's inputs and tokens. Returns `None` if it has neither.
     ///
-    /// Call this before [`CallRouter::target`], because a token and its plaintext hash to different
-    /// partitions.
+    /// Call this exactly once, and before [`CallRouter::target`], because it can change the partitioning key.
     #[inline]
-    pub fn tokenize(
+    pub fn prepare(
         &self,
         policy: Option<&Policy>,
         parameters: &[u8],
     ) -> Result<Option<Vec<u8>>, AdmissionError> {
         match policy {
-            Some(policy) if policy.has_tokens() => {
-                Ok(Some(tokens::tokenize(&policy.event, &policy.trigger, self.token_key(), parameters)?))
+            Some(policy) if policy.event.needs_preparation() => {
+                Ok(Some(prepare::parameters(&policy.event, &policy.trigger, self.token_key(), parameters)?))
             }
             _ => Ok(None),
         }
     }
 
-    /// Like `tokenize`, but looks up the policy by procedure ID and always returns the parameters.
-    pub fn tokenize_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
-        Ok(self.tokenize(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
+    /// Like `prepare`, but looks up the policy by procedure ID and always returns the parameters.
+    pub fn prepare_for(&self, id: ProcedureId, parameters: Vec<u8>) -> Result<Vec<u8>, AdmissionError> {
+        Ok(self.prepare(self.registry.get().get(id).policy.as_deref(), &parameters)?.unwrap_or(parameters))
     }
 
     /// Returns the target partition of a call. `destination` is the partition that the caller specified, if
@@ -252,7 +263,7 @@ impl CallRouter {
     ) -> Result<Target, AdmissionError> {
         // Fast path: the first parameter is usually an integer partition key.
         if let Kind::Single { parameter: 0 } = procedure.kind
-            && procedure.parameters[0].column_type.is_integer()
+            && procedure.routed_parameters()[0].column_type.is_integer()
             && let Some(key) = ParamReader::new(parameters).ok().and_then(|mut reader| reader.take_integer())
         {
             return Ok(Target::Partition(self.ring.partition_of_int(key)));
@@ -291,7 +302,7 @@ impl CallRouter {
         position: usize,
         parameters: &[u8],
     ) -> Result<PartitionId, ParameterError> {
-        let key = &procedure.parameters[position];
+        let key = &procedure.routed_parameters()[position];
         let mut reader = ParamReader::new(parameters)?;
         for _ in 0..position {
             reader.next_param()?;
@@ -350,7 +361,7 @@ fn resolve_omitted<'a>(
     omitted: usize,
     parameters: &'a [u8],
 ) -> Result<RawParam<'a>, ParameterError> {
-    let name = &procedure.parameters[omitted].name;
+    let name = &procedure.routed_parameters()[omitted].name;
     let first = procedure.parameters.iter().position(|parameter| parameter.name == *name).unwrap_or(omitted);
     let given = ParamReader::new(parameters)?.nth(first).transpose()?;
     Ok(given.unwrap_or(RawParam::Omitted))

@@ -4,7 +4,7 @@
 //! transaction, and then announced to the components that depend on the schema.
 
 use super::{
-    CallError, forwarded,
+    CallError, forwarded, models,
     router::{AdmissionError, CallRouter},
     system::SystemCalls,
 };
@@ -32,9 +32,9 @@ use tollgate_procedures::{
 use tollgate_registry::{
     Registry,
     schema_change::{CONFIGURED_AT_START, CollectReplaced, PreparationStep, SchemaChange, SchemaChangeError},
-    seed_rows,
+    seed_rows, stored_models,
 };
-use tollgate_rules::{CompiledCatalog, deploy::change_warnings, formats::tokens};
+use tollgate_rules::{CompiledCatalog, deploy::change_warnings, formats::tokens, model_store::ModelSet};
 use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
 use tollgate_storage::{RowCounts, Store};
 use tollgate_sys::{
@@ -92,6 +92,11 @@ pub enum SchemaRejection {
     /// A deployment would overwrite changes that its author has not seen.
     #[error("{0}")]
     Conflict(String),
+    /// The test cases of a pack failed or could not be run.
+    #[error(
+        "{0}\nNothing was deployed. Fix the rules or the tests (`tollgate rules test`), or use --skip-tests"
+    )]
+    TestsFailed(String),
     #[error("pack {pack} has ruleset {now}, expected {expected}; review the latest changes and try again")]
     RulesetChanged { pack: String, now: String, expected: String },
     #[error(transparent)]
@@ -137,6 +142,7 @@ impl SchemaChanges {
         inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRejection> + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
         let text = text.to_string();
+        let _models = self.load_models(text.clone()).await?;
         let plan = move |registry: &Registry, now_us| {
             let (mut change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
             change.delete_records(&text, |topic| {
@@ -151,6 +157,22 @@ impl SchemaChanges {
             Ok((change, warnings.iter().map(ToString::to_string).collect()))
         };
         self.apply_plan(plan).await
+    }
+
+    /// Loads the models that the `CREATE PACK` statements in `text` reference.
+    async fn load_models(&self, text: String) -> Result<Vec<ModelSet>, SchemaRejection> {
+        let (registry, mut loaded) = (self.router.registry(), Vec::new());
+        if text.contains("sha256:") {
+            let packs = run_in_background(move || {
+                let mut after = (**registry.catalog()).clone();
+                // Planning reports invalid DDL.
+                ddl::change(&mut after, &text).map(|_| after.packs).unwrap_or_default()
+            });
+            for pack in packs.await? {
+                loaded.push(models::load(&self.router, &pack).await?);
+            }
+        }
+        Ok(loaded)
     }
 
     /// Returns a future that completes at the next schema change.
@@ -331,6 +353,7 @@ impl SchemaChanges {
                 ring: self.router.shared_ring(),
                 given_us,
                 before: Arc::clone(&before),
+                models: ModelSet::default(),
             },
         )
         .await?;
@@ -602,11 +625,14 @@ struct StartupTask {
     given_us: Option<i64>,
     /// Receives the catalog as it was before the task ran.
     before: Arc<Mutex<Arc<Catalog>>>,
+    /// Keeps the stored models loaded until the new registry is installed.
+    models: ModelSet,
 }
 
 impl Task for StartupTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
         *self.before.lock() = stores[0].catalog().clone();
+        self.models = stored_models::load(stores[0]);
         if self.given_us.is_none() && self.registry.check(&stores[0].catalog().clone().into()).is_ok() {
             return Ok(vec![0]);
         }

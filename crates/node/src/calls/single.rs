@@ -50,10 +50,24 @@ impl SingleCall<'_> {
         router: &CallRouter,
         latency: &Arc<Latency>,
     ) -> Result<Pending, AdmissionError> {
+        self.prepare(router)?.submit_prepared(router, latency).await
+    }
+
+    /// Applies [`CallRouter::prepare`] to the parameters.
+    pub fn prepare(self, router: &CallRouter) -> Result<Self, AdmissionError> {
+        Ok(SingleCall { parameters: router.prepare_for(self.procedure, self.parameters)?, ..self })
+    }
+
+    /// Like [`SingleCall::submit`], for parameters that have already been prepared.
+    pub async fn submit_prepared(
+        self,
+        router: &CallRouter,
+        latency: &Arc<Latency>,
+    ) -> Result<Pending, AdmissionError> {
         if router.is_stopping() {
             return Err(AdmissionError::Stopping);
         }
-        let mut bytes = router.tokenize_for(self.procedure, self.parameters)?;
+        let mut bytes = self.parameters;
         let target = router.target(self.procedure, &bytes, self.destination)?;
         let parameters = 0..bytes.len() as u32;
         let identity = self.identity.map(|identity| {

@@ -23,6 +23,7 @@ use tollgate_registry::{
     privileges::{Permission, Privileges},
     registry::ProcedureId,
 };
+use tollgate_rules::casework::masking::has_personal_features;
 use tollgate_rules::{Policy, casework::masking};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -307,6 +308,14 @@ impl Caller {
             return Err(
                 self.deny(format_args!("call {name}"), format_args!("a role with {permission}{grant}"))
             );
+        }
+        // Like the rows of a default procedure, the features in a dry run's result cannot be masked.
+        if registered.dry_run_policy().is_some_and(|policy| has_personal_features(policy, catalog)) {
+            if !self.privileges.has(Permission::Personal) {
+                let need = "a role with PERSONAL because the policy's features derive from personal columns";
+                return Err(self.deny(format_args!("call {name}"), need));
+            }
+            self.audit_personal_read(name);
         }
         match permission {
             _ if registered.is_audited() => self.audit_write(name),

@@ -4,9 +4,10 @@
 //! it.
 
 use super::Registry;
+use crate::stored_models;
 use arc_swap::{ArcSwap, Guard};
 use std::sync::{Arc, Mutex, PoisonError};
-use tollgate_schema::catalog::Catalog;
+use tollgate_storage::Store;
 
 /// A handle to the current registry, with lock-free reads.
 pub struct SharedRegistry {
@@ -32,16 +33,19 @@ impl SharedRegistry {
         *self.next.lock().unwrap_or_else(PoisonError::into_inner) = Some(next);
     }
 
-    /// Installs the registry for `catalog`. The caller must hold all partitions, so that no call runs against
-    /// a catalog that its procedure is not bound to.
-    pub fn switch_catalog(&self, catalog: &Arc<Catalog>) {
-        let current = self.get_owned();
+    /// Installs the registry for the catalog of `store`, which must be partition 0. The caller must hold all
+    /// partitions, so that no call runs against a catalog that its procedure is not bound to.
+    pub fn switch_catalog(&self, store: &Store) {
+        let (current, catalog) = (self.get_owned(), store.catalog());
         if Arc::ptr_eq(current.catalog(), catalog) {
             return;
         }
         let next = self.next.lock().unwrap_or_else(PoisonError::into_inner).take();
         let next = next.filter(|next| Arc::ptr_eq(next.catalog(), catalog));
-        self.current.store(next.unwrap_or_else(|| Arc::new(current.bind(catalog.clone()))));
+        self.current.store(next.unwrap_or_else(|| {
+            let _models = stored_models::load(store);
+            Arc::new(current.bind(catalog.clone()))
+        }));
     }
 }
 

@@ -4,7 +4,7 @@
 //! preserved unless the files also change the same object.
 
 use super::{SchemaChange, SchemaChangeError, TopicTransfer, stored_declarations};
-use crate::registry::Registry;
+use crate::{registry::Registry, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
     CompiledCatalog,
@@ -13,6 +13,7 @@ use tollgate_rules::{
         conflicts,
         deployments::{self, Deployment, DeploymentKind},
     },
+    model_store,
     runtime::guards,
 };
 use tollgate_schema::{
@@ -51,7 +52,8 @@ impl SchemaChange {
         configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (mut declared, last) = (ddl::declarations(registry.declared()), stored_declarations(store));
+        let (mut declared, mut last) = (ddl::declarations(registry.declared()), stored_declarations(store));
+        update_inline_models(&mut last, registry.declared());
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if last.contains_key(NO_COMPILED_SCHEMAS) {
@@ -61,6 +63,7 @@ impl SchemaChange {
             return Ok(None);
         }
         let before = store.catalog().clone();
+        let _models = stored_models::load(store);
         let mut start = StartupPlan::new(store, &declared, &last);
         registry.declared().packs.iter().for_each(|pack| start.add_pack(pack, configured_us, now_us));
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
@@ -194,6 +197,21 @@ impl<'a> StartupPlan<'a> {
         if key.starts_with("table ") && self.applied.get(&key) == self.declared.get(&key) {
             self.applied.remove(&key);
             self.additive_only.insert(key);
+        }
+    }
+}
+
+/// Updates the last declaration of each pack whose files are unchanged, but whose models an earlier release
+/// stored inline. Such a pack must keep its ruleset and must not replace a later deployment.
+fn update_inline_models(last: &mut Declarations, declared: &Catalog) {
+    for pack in declared.packs.iter().filter(|pack| model_store::references(pack).next().is_some()) {
+        let (Some(text), current) = (last.get_mut(&format!("pack {}", pack.name)), ddl::pack_text(pack))
+        else {
+            continue;
+        };
+        let is_same = |old: &PackDef| model_store::inline_like(pack, old) == *old;
+        if *text != current && ddl::parse(text).is_ok_and(|old| old.packs.iter().any(is_same)) {
+            *text = current;
         }
     }
 }

@@ -5,7 +5,7 @@ use super::{
     operations::NoProgress,
     *,
 };
-use tollgate_rules::analysis::{HistorySnapshot, backtest::Backtest};
+use tollgate_analysis::{HistorySnapshot, backtest::Backtest};
 
 /// Returns a pack with one rule and two definitions: `n13` has 16,383 nodes, and `wide` repeats each "k" of
 /// `kind` 262,144 times.
@@ -91,6 +91,7 @@ fn a_backtest_of_expensive_rules_fails() {
         active: database.registry().policies(),
         candidate: Some(change.after()),
         reinstates: false,
+        ranking: Default::default(),
         period: i64::MIN..i64::MAX,
     };
     let error = backtest.run(&HistorySnapshot::new(&snapshots), &mut NoProgress).unwrap_err().to_string();

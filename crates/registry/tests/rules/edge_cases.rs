@@ -324,7 +324,7 @@ fn numeric_list_entries_are_normalized() {
         let lists = format!("[lists]\nbad = '{column}'");
         let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
         let form = lists::entry_normalizer(database.registry().policies(), "bad", None);
-        assert!(form("abc").is_err_and(|error| error.contains("the list holds numbers")));
+        assert!(form("abc").is_err_and(|error| error.contains("the list holds values of type")));
         database.add_to_list("bad", &[form(entry).unwrap()]).unwrap();
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
     }
@@ -399,7 +399,7 @@ fn invalid_definition_is_not_reported_as_unknown() {
     let pack = edited("size > 5", "twice > 5", "\n[let]\ntwice = 'szie * 2'");
     let found = check_pack(&Registry::new(), &pack).map(drop).unwrap_err();
     let messages = std::collections::BTreeSet::from_iter(found.iter().map(|it| &*it.message));
-    let expected = ["unknown name `szie`; did you mean size?", "the definition of `twice` has an error"];
+    let expected = ["unknown name `szie`; did you mean size?"];
     assert_eq!(messages, expected.into());
 }
 
@@ -700,7 +700,7 @@ fn changing_a_list_type_warns() {
         running(&pack).registry().policies().clone()
     };
     let warnings = change_warnings::find(&policies("kind"), &policies("size")).concat();
-    assert!(warnings.starts_with("list known changed from strings to numbers of type BIGINT"), "{warnings}");
+    assert!(warnings.starts_with("list known changed from strings to values of type BIGINT"), "{warnings}");
     assert!(change_warnings::find(&policies("owner_id"), &policies("size")).is_empty());
 }
 

@@ -2,10 +2,8 @@
 
 use super::operations::{Harness, NoProgress, wallet_with};
 use std::collections::BTreeSet;
-use tollgate_rules::{
-    analysis::{HistorySnapshot, erasure},
-    model,
-};
+use tollgate_analysis::{HistorySnapshot, erasure};
+use tollgate_rules::model;
 use tollgate_schema::{catalog::PackDef, value::Value};
 
 impl Harness {

@@ -128,7 +128,7 @@ fn verdict_replaces_a_cleared_label() {
     )]));
     harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
     assert_eq!(harness.spend("w", "1", 1, "d"), "REVIEW");
-    let labels = vec![EventLabel { id: "1".to_string(), label: None }];
+    let labels = vec![EventLabel::new("1", None)];
     harness.label("label", "1".to_string(), "chargeback");
     harness.0.call_system(&Label { policy: spends(), column: None, labels }).unwrap();
     assert_eq!(harness.0.table("spends").column::<String>("label"), ["none"]);

@@ -10,6 +10,7 @@ use tollgate_rules::{
     Policy,
     formats::{
         json_event::{self, MessageError},
+        prepare,
         tokens::{self, TokenKey},
     },
     model::{Dialect, Encoding},
@@ -69,15 +70,15 @@ impl Bank {
     /// Processes a message and returns its events and the encoded response.
     fn send(&mut self, bytes: &[u8]) -> Result<(Vec<Vec<Value>>, Vec<u8>), MessageError> {
         let (policy, endpoint) = (&*self.policy, self.policy.trigger.http.as_ref().unwrap());
-        let message = endpoint.format.read(bytes, &endpoint.inputs, &policy.event.parameters)?;
+        let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
         let (mut events, mut responses) = (Vec::new(), Vec::new());
         for event in &message.events {
             let event =
-                tokens::tokenize(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), event)
+                prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), event)
                     .unwrap();
             let values = ParamReader::new(&event).unwrap().map(|raw| raw.unwrap().to_value().unwrap());
             let values: Vec<Value> = values.collect();
-            responses.push(self.database.call(&policy.trigger.procedure, values.clone()).unwrap());
+            responses.push(self.database.call_prepared(&policy.trigger.procedure, values.clone()).unwrap());
             events.push(values);
         }
         let rows: Vec<_> =
@@ -125,6 +126,57 @@ fn stolen_card_is_declined_and_its_reversal_accepted() {
         assert_eq!(events[2][6], events[0][1], "a reversal references the original message");
         expect_file![path(&format!("{writer}.{format}.answer.hex"))].assert_eq(&responses);
     }
+}
+
+/// Encodes a 0100 message with an amount, a trace number and `fields`, which include their length prefixes.
+fn authorization(fields: &[(u32, &str)]) -> String {
+    let fields = BTreeMap::from_iter([(4, "000000000500"), (11, "000001")].iter().chain(fields).copied());
+    let bitmap: u64 = fields.keys().map(|number| 1 << (64 - number)).sum();
+    format!("0100{bitmap:016X}{}", String::from_iter(fields.into_values()))
+}
+
+#[test]
+fn terminal_messages_fall_back_to_tracks_and_local_time() {
+    let mut bank = Bank::new(&pack("bank"), "Authorize");
+    let mut event = |fields: &[(u32, &str)]| bank.send(authorization(fields).as_bytes()).unwrap().0.remove(0);
+    let (card, time) = ((2, "164111111111111111"), (7, "0302101500"));
+    let plain = event(&[card, time]);
+    assert_eq!(event(&[(35, "214111111111111111=3012"), time]), plain);
+    assert_eq!(event(&[(45, "26B4111111111111111^A/B^3012"), time]), plain);
+    assert_eq!(event(&[card, (12, "101500"), (13, "0302")]), plain);
+    assert_ne!(event(&[(2, "164000000000000002"), time])[1], plain[1], "another card has another ID");
+    let in_yen = event(&[card, time, (41, "TILL0002"), (49, "392")]);
+    assert_eq!(in_yen[8], Value::Decimal(Decimal::new(3, 0)));
+    let negative = bank.database.call("Authorize", (PAN, "a", "0100", -1)).unwrap_err().to_string();
+    assert!(negative.contains("cents") && negative.contains("greater than"), "{negative}");
+}
+
+#[test]
+fn accounts_without_iban_are_identified_by_bank_and_number() {
+    let mut bank = Bank::new(&pack("bank"), "ScreenTransfer");
+    let mut debtor_and_id = |bic: &str| {
+        let xml = fixture("pain.001.001.03.xml");
+        let (before, after) =
+            (xml.split_once("<DbtrAcct>").unwrap().0, xml.split_once("</DbtrAgt>").unwrap().1);
+        let xml = format!(
+            "{before}<DbtrAcct><Id><Othr><Id>12-34</Id></Othr></Id></DbtrAcct>\
+             <DbtrAgt><FinInstnId><BIC>{bic}</BIC></FinInstnId></DbtrAgt>{after}"
+        );
+        bank.send(xml.as_bytes()).unwrap().0[0][..2].to_vec()
+    };
+    let first = debtor_and_id("AAAAUS33");
+    assert_eq!(first[0], token("AAAAUS33|1234").into());
+    assert_eq!(debtor_and_id("AAAAUS33NYC"), first);
+    assert!(debtor_and_id("BBBBUS33").iter().zip(&first).all(|(other, first)| other != first));
+}
+
+#[test]
+fn token_in_place_of_a_number_is_not_normalized() {
+    let (mut database, iban) = (super::database("bank"), "DE89370400440532013000");
+    for debtor in [iban, &token(iban)] {
+        database.call("ScreenTransfer", (debtor, "1", "e", 5, "EUR")).unwrap();
+    }
+    assert_eq!(database.table("transfers").rows.len(), 1);
 }
 
 #[test]
@@ -192,6 +244,7 @@ fn hostile_xml_error_names_the_element() {
         ("<CstmrCdtTrfInitn>", "<CstmrCdtTrfInitn xmlns='urn:a'>", "CstmrCdtTrfInitn: has a different"),
         ("</DbtrAcct>", "</DbtrAcct><DbtrAcct/>", "DbtrAcct.Id.IBAN: occurs more than once"),
         (">4000.00<", "><b>4000</b><", "amount: must not mix text and child elements"),
+        ("</IBAN>", "</IBAN><Othr/>", "DbtrAcct.Id.IBAN: must not be combined with Othr"),
         ("</IBAN>", "<b/>0</IBAN>", "DbtrAcct.Id.IBAN: must not mix text and child elements"),
         ("<Amt>", "<Amt><InstdAmt>1</InstdAmt></Amt><Amt>", "amount: occurs more than once"),
     ] {
@@ -219,9 +272,9 @@ fn one_out_of_bounds_transaction_rejects_the_message() {
     let xml = fixture("pain.001.001.03.xml").replace(">4000.00<", ">0<");
     let policy = Bank::new(&pack("bank"), "ScreenTransfer").policy;
     let endpoint = policy.trigger.http.as_ref().unwrap();
-    let message = endpoint.format.read(xml.as_bytes(), &endpoint.inputs, &policy.event.parameters).unwrap();
+    let message = endpoint.format.read(xml.as_bytes(), &endpoint.inputs, policy.event.fields()).unwrap();
     let error =
-        message.tokenized_events(&policy, Some(&TokenKey::for_test_cases()), 0).unwrap_err().to_string();
+        message.prepared_events(&policy, Some(&TokenKey::for_test_cases()), 0).unwrap_err().to_string();
     assert!(error.contains("in transaction 2"), "{error}");
 }
 
@@ -237,8 +290,12 @@ fn invalid_format_and_token_settings_are_rejected() {
     for (from, to, expected) in [
         ("bin(2)", "2", "would store '2' in plaintext"),
         ("\"41\"", "\"02\"", "unknown ISO 8583 field"),
-        ("\"41\"", "\"35\"", "sensitive card data"),
-        ("terminal = \"41\"", "at = \"7\"", "no year"),
+        ("\"41\"", "\"36\"", "sensitive card data"),
+        ("\"41\"", "\"35\"", "would store '35' in plaintext"),
+        ("\"35\"", "\"52\"", "sensitive card data"),
+        ("pan_token)", "pan)", "message_id could store pan in plaintext; read pan_token"),
+        ("pan_token)", "track2)", "message_id could store track2 in plaintext"),
+        ("mti = \"mti\"", "mti = \"mti\"\nat = \"7\"", "no year"),
         ("[\"pan\"]", "[\"pam\"]", "pam: it is not supplied by callers"),
         ("[\"pan\"]", "[\"message_id\"]", "it is the event ID"),
         ("(36 BYTES)", "(35 BYTES)", "must be VARCHAR(36 BYTES)"),
@@ -327,8 +384,11 @@ fn bank_test_cases_pass_and_the_procedure_rejects_plaintext() {
     let failures = pack_tests::run(&registry, &pack("bank")).unwrap().into_iter().map(|case| case.failure);
     assert_eq!(failures.collect::<Vec<_>>(), [const { None }; 5]);
     let event: Vec<Value> = vec![PAN.into(), "a".into(), "0100".into(), Value::BigInt(1)];
-    let error =
-        Bank::new(&pack("bank"), "Authorize").database.call("Authorize", event).unwrap_err().to_string();
+    let error = Bank::new(&pack("bank"), "Authorize")
+        .database
+        .call_prepared("Authorize", event)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("must be tokenized") && !error.contains(PAN), "{error}");
 }
 

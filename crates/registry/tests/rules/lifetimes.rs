@@ -27,7 +27,7 @@ fn with_event(action: &str, age_us: i64) -> Database {
     let due = Value::Timestamp(database.now_us + 50 * DAY_US);
     database.call("things", (1, at, 6, 1, "first", due)).unwrap();
     let policy = PolicyName { pack: "things".to_string(), policy: "things".to_string() };
-    let labels = vec![EventLabel { id: "first".to_string(), label: Some("fraud".to_string()) }];
+    let labels = vec![EventLabel::new("first", Some("fraud"))];
     assert!(database.call_system(&Label { policy, column: None, labels }).unwrap().unknown.is_empty());
     database
 }

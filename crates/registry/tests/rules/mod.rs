@@ -4,13 +4,18 @@
 mod budget;
 mod edge_cases;
 mod erasure;
+mod evasion;
 mod event_time;
+mod features;
 mod follow_ups;
 mod formats;
+mod imports;
+mod inputs;
 mod lifecycle;
 mod lifetimes;
 mod models;
 mod operations;
+mod recovery;
 mod registry;
 mod shapes;
 mod verdicts;
@@ -163,12 +168,7 @@ fn stored_decision_survives_column_reordering() {
     };
     let before = event(&pack("payments"));
     assert_eq!(before.names, ["transaction_id", "account_id", "amount", "at"]);
-    let inputs = "{ transaction_id = \"transaction_id\", account_id";
-    let now = event(&payments_with(
-        "transactions.toml",
-        inputs,
-        "{ severity = \"severity\", transaction_id = \"transaction_id\", account_id",
-    ));
+    let now = event(&payments_with("transactions.toml", "[http.body]", "[http.body]\nseverity = 'severity'"));
     assert_eq!(now.names, ["severity", "transaction_id", "account_id", "amount", "at"]);
     let amount = Value::Decimal(Decimal::new(5, 0));
     let event = vec![Value::from("tx1"), Value::from("a"), amount, Value::Timestamp(7)];
@@ -382,7 +382,7 @@ fn misspelled_field_fails_a_test_case() {
         pack_tests::run(&registry, &pack).unwrap().remove(0).failure.unwrap_or_default()
     };
     assert_eq!(failure("currency = 'EUR', user_ip = 1", "decision = 'APPROVE'"), "");
-    let expected = "event 1: the policy does not read body field is_rootet; did you mean is_rooted?";
+    let expected = "event 1: device_info.is_rootet: unknown field; did you mean is_rooted?";
     assert_eq!(failure("device_info = { is_rootet = true }", ""), expected);
     let expected = "event 1: the response has no field decison; did you mean decision?";
     assert_eq!(failure("currency = 'EUR'", "decison = 'APPROVE'"), expected);

@@ -4,8 +4,8 @@ use expect_test::expect;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, path::Path};
-use tollgate_cel::models::model_text;
 use tollgate_registry::{Registry, registry::check_pack, testing::Database};
+use tollgate_rules::model_text;
 use tollgate_rules::{
     casework::{decisions::StoredRuleset, explanation, masking},
     compile::{costs, pack_schema},
@@ -33,7 +33,7 @@ action = "REVIEW"
 "#;
 
 fn fixture(file: &str) -> Vec<u8> {
-    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../cel/tests/models").join(file)).unwrap()
+    std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("../models/tests/models").join(file)).unwrap()
 }
 
 fn text(file: &str) -> String {
@@ -121,13 +121,17 @@ fn explanation_shows_the_stored_scores() {
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
     pay(&mut database, 1, row);
-    let original = explanations(&database, &first).remove(0);
+    let mut original = explanations(&database, &first).remove(0);
+    for model in original["models"].as_array_mut().unwrap() {
+        assert_eq!(model["method"], "tree_path");
+        model.as_object_mut().unwrap().retain(|name, _| name != "method" && name != "contributions");
+    }
     expect![[r#"
         [{"text":"fraud > 0.4","holds":true,"seen":[["fraud","0.759096"]]}]
         {"name":"fraud","score":"0.759096","inputs":[["cents","18000"],["past.size()","0"],["drift","?"],["country != 'DE'","true"]]}
         {"name":"second","score":"0.457586","inputs":[["1","1"],["2","2"],["fraud","0.759096"],["true","true"]]}"#]]
         .assert_eq(&format!("{}\n{}\n{}", original["rules"][0]["parts"], original["models"][0], original["models"][1]));
-    // Neither later events nor a different model may change the explanation.
+    // Neither later events nor a different model may change the score, and that model cannot attribute it.
     pay(&mut database, 1, row);
     let later = explanations(&database, &other).remove(0);
     assert_eq!(later.to_string(), original.to_string());
@@ -144,6 +148,7 @@ fn a_personal_input_is_masked() {
     for (registry, size) in [(registry.bind(registry.catalog().clone()), "0"), (Registry::new(), "****")] {
         let mut explained = explanations(&database, &pack).remove(0);
         assert!(masking::mask(registry.mask_context(), &[], &mut explained));
+        assert!(!explained["models"].to_string().contains("contributions"));
         let inputs = &explained["models"][0]["inputs"];
         assert_eq!([&inputs[0], &inputs[1]], [&json!(["cents", "****"]), &json!(["past.size()", size])]);
     }
@@ -154,7 +159,7 @@ fn model_affects_the_ruleset_hash_and_cost() {
     let mut pack = pack("forest_classifier.onnx", POLICY);
     assert_eq!(tollgate_rules::model_files(&pack), ["forest_classifier.onnx"]);
     let compiled = tollgate_rules::compile(Registry::new().pack(&pack).unwrap().catalog(), &pack).unwrap();
-    expect!["running totals over 30d of customer.payments; up to 29 operations of model fraud"]
+    expect!["running totals over 30d of customer.payments; up to 25 operations of model fraud"]
         .assert_eq(&costs::rule_costs(&compiled.policies[0])[0].text);
     pack.files[0].1 = text("logistic.onnx");
     assert_ne!(tollgate_rules::ruleset(&pack), compiled.ruleset);
@@ -178,18 +183,101 @@ fn model_errors_include_their_location() {
     let diagnostics = changes.map(|(from, to)| {
         let pack = pack("xgboost_named.json", &POLICY.replace(from, to));
         let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
-        format!("{}\n", found[0])
+        found.iter().map(|it| format!("{it}\n")).find(|it| !it.contains("has no samples")).unwrap()
     });
     expect![[r#"
         pay.toml:7:8: error: the pack has no file xgboost_named.jsno; did you mean xgboost_named.json?
-        pay.toml:7:8: error: schema.sql: model must be an .onnx file or an XGBoost .json file
+        pay.toml:7:8: error: schema.sql: unknown model format; use .json or .ubj (XGBoost), .txt (LightGBM) or .onnx
         pay.toml:7:8: error: xgboost_named.json was trained with 4 inputs, but `inputs` has 3
         pay.toml:8:25: error: unknown name `pasts`; did you mean past?
-        pay.toml:8:45: error: `country` is a string, but a model input must be a number or a boolean; convert or compare it
+        pay.toml:8:45: error: `country` is a string, but the model was trained with numbers for this input; convert or compare it
         pay.toml:8:36: error: unknown name `fraud`
         pay.toml:7:8: error: `cents` is already an event field; choose another name
         pay.toml:8:26: warning: `cents` is input 2 here, but was input 1 in training
         pay.toml:55:8: error: too many models; a policy can have at most 16
     "#]]
     .assert_eq(&diagnostics.concat());
+}
+
+/// Returns a pack whose model has default inputs and samples, and the given options.
+fn zoo_pack(file: &str, options: &str) -> PackDef {
+    let schema = "CREATE TABLE payments (customer_id BIGINT NOT NULL, paid DECIMAL PERSONAL, earlier FLOAT,
+            drift FLOAT, abroad FLOAT, country VARCHAR(16), merchant FLOAT, at TIMESTAMP NOT NULL,
+            action VARCHAR(8) NOT NULL);
+        PARTITION TABLE payments ON COLUMN customer_id;
+        CREATE INDEX payments_of_customer ON payments (customer_id, at);";
+    // With a delayed rule, only the definitions that a rule needs are compiled.
+    let policy = format!(
+        "{}let.amount = 'paid'\n[models.fraud]\nfile = '{file}'\n{options}\n{}\
+         [[rule]]\nname = 'later'\nafter = '1h'\nwhen = 'paid > 9'\ntag = ['watched']\n\
+         [tags.watched]\nof = 'customer'\nlasts = '1d'",
+        &POLICY[..POLICY.find("let =").unwrap()],
+        &POLICY[POLICY.find("[[rule]]").unwrap()..]
+    );
+    let samples = format!("{}.samples.csv", file.split_once('.').unwrap().0);
+    let mut files = vec![
+        (file.into(), tollgate_rules::model_store::add_local(file, fixture(&format!("zoo/{file}")))),
+        (samples.clone(), String::from_utf8(fixture(&format!("zoo/{samples}"))).unwrap()),
+        ("pay.toml".into(), policy),
+        ("schema.sql".into(), schema.into()),
+    ];
+    files.sort();
+    PackDef { name: "shop".into(), files }
+}
+
+#[test]
+fn default_inputs_reproduce_the_samples_and_are_explained() {
+    for (file, options, method) in [
+        ("xgb_categories.json", "", "tree_shap"),
+        ("xgb_missing_zero.json", "missing = 0", "tree_shap"),
+        ("lgb_categories.txt", "", "tree_shap"),
+        ("columns_one_hot.onnx", "", "sampled_shapley"),
+        ("catboost.onnx", "", "sampled_shapley"),
+        ("isolation.onnx", "", "sampled_shapley"),
+        ("forest_classes.onnx", "class = 2", "sampled_shapley"),
+    ] {
+        let pack = zoo_pack(file, options);
+        let (mut database, mut scores) = (Database::new(Registry::new().pack(&pack).unwrap()), Vec::new());
+        for line in pack.files.iter().find(|(name, _)| name.ends_with(".csv")).unwrap().1.lines().skip(1) {
+            let (cells, score) = line.rsplit_once(',').unwrap();
+            let cells = cells.split(',').chain(["", ""]).take(6).enumerate().map(|cell| match cell {
+                (_, "") => Value::Null,
+                (0, amount) => Value::Decimal(amount.parse().unwrap()),
+                (4, country) => Value::from(country),
+                (_, number) => Value::Float(number.parse().unwrap()),
+            });
+            database.now_us += 1;
+            database.call("Pay", Vec::from_iter([Value::BigInt(1)].into_iter().chain(cells))).unwrap();
+            scores.push(score.parse().ok());
+        }
+        let (registry, explained) = (database.registry(), explanations(&database, &pack));
+        let registry = registry.bind(registry.catalog().clone());
+        assert_eq!(explained.len(), scores.len());
+        for (mut explained, expected) in explained.into_iter().zip(scores) {
+            let model = &explained["models"][0];
+            assert!(is_close(model["score"].as_str().unwrap().parse().ok(), expected), "{file}: {model}");
+            let effect = |rank: usize| model["contributions"][rank]["contribution"].as_f64().unwrap().abs();
+            assert!(model["method"] == method && effect(0) >= effect(1), "{file}: {model}");
+            masking::mask(registry.mask_context(), &[], &mut explained);
+            assert_eq!(explained["models"][0]["contributions"], Json::Null);
+        }
+    }
+}
+
+#[test]
+fn problems_with_samples_and_default_inputs_name_the_remedy() {
+    let unnamed = POLICY.replace("inputs =", "# ");
+    for (pack, expected) in [
+        (zoo_pack("xgb_missing_zero.json", ""), "set `missing = 0`"),
+        (zoo_pack("xgb_classes.json", ""), "set `class`"),
+        (zoo_pack("catboost.onnx", "samples = 'other.csv'"), "error: the pack has no file other.csv"),
+        (zoo_pack("catboost.onnx", "inputs = ['drift', '1', '1', '1']"), "was input 3 in training"),
+        (zoo_pack("lgb_categories.txt", "inputs = ['1', '1', '1', '1', '1', '1']"), "not its code"),
+        (pack("linear.onnx", POLICY), "warning: linear.onnx has no samples"),
+        (pack("linear.onnx", &unnamed), "error: linear.onnx does not name its 4 inputs"),
+        (pack("xgboost_named.json", &unnamed), "error: xgboost_named.json needs a feature `earlier`"),
+    ] {
+        let (Ok((_, found)) | Err(found)) = check_pack(&Registry::new(), &pack);
+        assert!(found.iter().any(|it| it.to_string().contains(expected)), "{expected}: {found:?}");
+    }
 }

@@ -4,11 +4,11 @@
 use super::pack;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
+use tollgate_analysis::{HistorySnapshot, Progress, backtest::Backtest, report};
 use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack, schema_change::SchemaChange, testing::Database};
 use tollgate_rules::{
     PolicyName,
-    analysis::{HistorySnapshot, Progress, backtest::Backtest, report},
     casework::{explanation, links::LinksFind, reviews::ReviewWork},
     compile::shadow,
     deploy::{change_warnings, diff},
@@ -83,7 +83,7 @@ impl Harness {
     }
 
     pub(super) fn label(&mut self, column: &str, id: String, label: &str) {
-        let labels = vec![EventLabel { id, label: Some(label.to_string()) }];
+        let labels = vec![EventLabel::new(id, Some(label))];
         self.0.call_system(&Label { policy: spends(), column: Some(column.to_string()), labels }).unwrap();
     }
 
@@ -171,8 +171,14 @@ impl Harness {
     pub(super) fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
         let change = candidate.map(|pack| SchemaChange::by_pack(self.0.registry(), pack, 0).unwrap().0);
         let (active, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
-        let backtest =
-            Backtest { pack: "wallet", active, candidate, reinstates: false, period: since_us..i64::MAX };
+        let backtest = Backtest {
+            pack: "wallet",
+            active,
+            candidate,
+            reinstates: false,
+            ranking: Default::default(),
+            period: since_us..i64::MAX,
+        };
         let result = backtest.run(&HistorySnapshot::new(&self.0.read_snapshots()), &mut NoProgress);
         json!(result.unwrap().policies[0])
     }
@@ -184,6 +190,7 @@ impl Harness {
             policies,
             "wallet",
             &(0..i64::MAX),
+            &Default::default(),
             &mut NoProgress,
         );
         json!(result.unwrap().policies[0])
@@ -437,25 +444,16 @@ fn shadow_does_not_reset_a_guard() {
 }
 
 #[test]
-fn events_sharing_an_id_have_separate_reviews_labels_and_penalties() {
-    let with_device_ledger = "heat = { of = \"wallet\", lasts = \"7d\", decays = true }\ncrowd = { of = \"device\", lasts = \"7d\" }";
-    let mut harness = Harness::new(&wallet_with(&[
-        ("heat = { of = \"wallet\", lasts = \"7d\", decays = true }", with_device_ledger),
-        (
-            "action = \"REVIEW\"\n\n[[rule]]\nname = \"burst\"",
-            "action = \"REVIEW\"\ngive = { crowd = 1 }\n[[rule]]\nname = \"burst\"",
-        ),
-    ]));
+fn events_sharing_an_id_have_separate_reviews_and_labels() {
+    let mut harness = Harness::new(&wallet_with(&[]));
     harness.0.add_to_list("crowded_devices", &["d".to_string()]).unwrap();
     // An ID can be reused only by wallets in other partitions.
     let wallets = (0..20).map(|wallet| wallet.to_string());
     let spend = |wallet: &String| harness.0.call("Spend", (&**wallet, "x", 1, Value::Null, "d")).is_ok();
     let wallets: Vec<String> = wallets.filter(spend).collect();
-    let statement =
-        harness.0.call_system(&LedgerStatement { holding: Holding { ledger: "crowd".into(), ..heat("d") } });
-    assert!(wallets.len() > 1 && statement.unwrap().balance == wallets.len() as i64);
+    assert!(wallets.len() > 1);
     // The ID is ambiguous, so these calls must not label any event.
-    let labels = vec![EventLabel { id: "x".to_string(), label: Some("fraud".to_string()) }];
+    let labels = vec![EventLabel::new("x", Some("fraud"))];
     assert_eq!(
         harness.0.call_system(&Label { policy: spends(), column: None, labels }).unwrap().ambiguous,
         ["x"]

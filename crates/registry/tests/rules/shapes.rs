@@ -168,7 +168,7 @@ fn label_finds_its_event_with_any_index_and_id_type() {
             move_events(&mut database, at_us - 1);
         }
         let policy = PolicyName { pack: "p".to_string(), policy: "p".to_string() };
-        let labels = vec![EventLabel { id: id.to_string(), label: Some("fraud".to_string()) }];
+        let labels = vec![EventLabel::new(id, Some("fraud"))];
         let report = database.call_system(&Label { policy, column: None, labels });
         assert_eq!(report.map(|report| report.unknown), Ok(Vec::new()), "{rest}");
         let result = database.call("p", (1, Value::Timestamp(at_us + 1), "22")).unwrap();

@@ -324,6 +324,18 @@ fn identical_aggregates_share_totals_across_deployments() {
 }
 
 #[test]
+fn delayed_windows_use_totals() {
+    let mut model = Model::new(HISTORY, 0);
+    (0..900).for_each(|step| model.insert(sale(step * MINUTE_US / 2, step.into())));
+    let policy = model.policy(&[
+        "H.within('9h').older_than('10m').avg(p, p.price) > 1",
+        "H.this('hour').older_than('20m').size() > 1",
+    ]);
+    let scans = |minute| model.compare(&model.leaders, &policy, &sale(minute * MINUTE_US, 1));
+    assert_eq!([450, 451, 425, 440, 600, 5].map(scans), [2, 0, 0, 0, 0, 0]);
+}
+
+#[test]
 fn wrapped_sum_is_detected_as_overflow() {
     let mut model = Model::new(HISTORY, 0);
     (0..400).for_each(|at_us| model.insert(sale(at_us, 1 << 126)));

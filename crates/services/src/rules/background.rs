@@ -6,7 +6,7 @@ use rustc_hash::FxHashMap;
 use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
-use tollgate_node::calls::{CallError, system};
+use tollgate_node::calls::{CallError, models, system};
 use tollgate_rules::{
     Policy, PolicyName,
     runtime::{guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
@@ -17,6 +17,7 @@ use tollgate_sys::clock;
 const TIMER_TICK: Duration = Duration::from_millis(4);
 const GUARD_TICK: Duration = Duration::from_millis(100);
 const SCHEDULE_TICK: Duration = Duration::from_millis(500);
+const MODEL_EXPIRY_TICK: Duration = Duration::from_secs(600);
 /// Delay before retrying a failed scheduled run. It is long because each run scans all rows.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -29,6 +30,7 @@ pub async fn run(service: Arc<RulesService>) {
             () = fire_timers(&service) => {}
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
+            () = expire_models(&service) => {}
         }
     }
 }
@@ -90,6 +92,17 @@ async fn fire_timers(service: &RulesService) {
         }
         if !is_due(next_us) {
             sleep(TIMER_TICK).await;
+        }
+    }
+}
+
+async fn expire_models(service: &RulesService) {
+    loop {
+        sleep(MODEL_EXPIRY_TICK).await;
+        if clock::is_trusted()
+            && let Err(error) = models::remove_expired(&service.router, clock::wall_us()).await
+        {
+            tracing::warn!(%error, "cannot remove unused model files; will retry");
         }
     }
 }

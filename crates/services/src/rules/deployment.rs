@@ -1,17 +1,21 @@
 //! Pack deployment, rollback, shadow deployment and rule demotion. Each operation is a single schema change,
 //! planned against the pack that is active when the change executes.
 
-use super::{RulesService, conflict::WorkingCopy};
+use super::{RulesService, conflict::WorkingCopy, pack_tests};
+use std::sync::Arc;
 use tollgate_node::{
     calls::{
+        models,
         schema_change::{SchemaRejection, run_in_background},
         system,
     },
     security::{Caller, subject},
 };
-use tollgate_registry::{Registry, privileges::Permission, schema_change::SchemaChange};
+use tollgate_registry::{
+    Registry, privileges::Permission, schema_change::SchemaChange, stored_models::ModelRetain,
+};
 use tollgate_rules::{
-    Policies, Policy,
+    Policies, Policy, TEST_SUFFIX,
     casework::decisions::RulesetFind,
     compile::shadow,
     deploy::{
@@ -19,6 +23,7 @@ use tollgate_rules::{
         deployments::{self, Deployment, DeploymentKind, DeploymentTerms, DeploymentsRead, Propose},
     },
     model::{Guard, Ruleset},
+    model_store,
     runtime::guards::{self, Breach, ByRule},
 };
 use tollgate_schema::{
@@ -45,6 +50,8 @@ pub struct DeployRequest {
     pub terms: DeploymentTerms,
     /// Enables conflict detection.
     pub working_copy: Option<WorkingCopy>,
+    /// Whether to deploy without running the pack's test cases.
+    pub skips_tests: bool,
 }
 
 /// The result of a deployment request.
@@ -112,6 +119,17 @@ async fn with_ruleset(pack: PackDef) -> Result<(Ruleset, PackDef), SchemaRejecti
     run_in_background(move || (tollgate_rules::ruleset(&pack), pack)).await
 }
 
+/// Keeps the active ruleset ID if `pack` differs only in referencing models that are stored inline.
+fn preserve_ruleset(registry: &Registry, pack: PackDef) -> PackDef {
+    let Ok(active) = active_pack(registry, &pack.name) else { return pack };
+    let inline = model_store::inline_like(&pack, active);
+    if inline != pack && tollgate_rules::sha256(&inline) == tollgate_rules::sha256(active) {
+        inline
+    } else {
+        pack
+    }
+}
+
 fn ruleset_of(registry: &Registry, pack: &str) -> String {
     active_pack(registry, pack)
         .map_or("none".to_string(), |known| active_ruleset(registry, known).to_string())
@@ -157,15 +175,21 @@ impl DeployRequest {
     }
 
     /// Activates a pack and ends its shadow deployment, if any.
-    pub async fn deploy(self, service: &RulesService, pack: PackDef) -> Result<Receipt, SchemaRejection> {
+    pub async fn deploy(
+        self,
+        service: &Arc<RulesService>,
+        pack: PackDef,
+    ) -> Result<Receipt, SchemaRejection> {
         service.change_control.require_upgrade_complete()?;
+        let registry = service.router.registry();
+        let pack = run_in_background(move || preserve_ruleset(&registry, pack)).await?;
         self.activate(service, pack, ByRule::new()).await
     }
 
     /// Reactivates the earlier ruleset `to`, which defaults to the previous one.
     pub async fn roll_back(
         mut self,
-        service: &RulesService,
+        service: &Arc<RulesService>,
         pack: &str,
         to: Option<Ruleset>,
     ) -> Result<Receipt, SchemaRejection> {
@@ -190,13 +214,13 @@ impl DeployRequest {
     /// the guards from when the pack was last active.
     async fn activate(
         mut self,
-        service: &RulesService,
+        service: &Arc<RulesService>,
         pack: PackDef,
         mut guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRejection> {
         let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-        let mut overwritten = None;
+        let (_models, mut overwritten) = (models::load(&service.router, &pack).await?, None);
         // A request that approves a proposal needs no conflict check. The proposal was checked when it was
         // submitted, and any deployment since then would have voided it.
         if !service.change_control.requires_four_eyes() {
@@ -206,6 +230,7 @@ impl DeployRequest {
             self.propose(service, pack).await?;
             return Ok(Receipt { ruleset, is_proposal: true, warnings });
         }
+        self.run_tests(service, &pack).await?;
         let mismatched_nodes =
             service.cluster.as_ref().map(|cluster| cluster.token_key_mismatches()).unwrap_or_default();
         let has_older_files = service.change_control.has_older_files();
@@ -280,8 +305,31 @@ impl DeployRequest {
         copy.check(service, &history, active, pack.clone()).await
     }
 
+    /// Runs the pack's test cases, or records in the note that they were skipped. Rollbacks are not tested.
+    async fn run_tests(
+        &mut self,
+        service: &Arc<RulesService>,
+        pack: &PackDef,
+    ) -> Result<(), SchemaRejection> {
+        if self.terms.is_rollback || !pack.files.iter().any(|(name, _)| name.ends_with(TEST_SUFFIX)) {
+            return Ok(());
+        }
+        if self.skips_tests {
+            self.append_note("tests skipped");
+            return Ok(());
+        }
+        self.check(&service.router.registry(), &pack.name)?;
+        pack_tests::require_success(service, pack.clone()).await
+    }
+
+    fn append_note(&mut self, notice: &str) {
+        self.note = Some(self.note.take().map_or(notice.to_string(), |note| format!("{note}; {notice}")));
+    }
+
     /// Validates a pack and stores it for a second person to approve.
-    async fn propose(self, service: &RulesService, pack: PackDef) -> Result<(), SchemaRejection> {
+    async fn propose(mut self, service: &Arc<RulesService>, pack: PackDef) -> Result<(), SchemaRejection> {
+        self.run_tests(service, &pack).await?;
+        let hashes = Vec::from_iter(model_store::references(&pack).map(|(_, hash)| hash.to_string()));
         let registry = service.router.registry();
         let validate = move || {
             self.check(&registry, &pack.name)?;
@@ -293,6 +341,9 @@ impl DeployRequest {
             Ok::<_, SchemaRejection>(Propose::new(history_entry, &self.terms, &pack, proposer))
         };
         let proposal = run_in_background(validate).await??;
+        for sha256 in hashes {
+            system::call(&service.router, Some(0), ModelRetain { sha256 }).await?;
+        }
         Ok(system::call(&service.router, Some(0), proposal).await?)
     }
 
@@ -313,8 +364,7 @@ impl DeployRequest {
             for (rule, guard) in rules {
                 if guard.is_demoted && self.terms.reinstates {
                     let notice = format!("{policy}.{rule} is reinstated");
-                    self.note =
-                        Some(self.note.take().map_or(notice.clone(), |note| format!("{note}; {notice}")));
+                    self.append_note(&notice);
                     warnings.push(notice);
                 } else {
                     guards.entry(policy.clone()).or_default().insert(rule, guard);
@@ -375,6 +425,7 @@ impl DeployRequest {
         if !candidate.files.is_empty() {
             service.change_control.require_upgrade_complete()?;
         }
+        let _models = models::load(&service.router, &candidate).await?;
         let ((ruleset, candidate), before) = (with_ruleset(candidate).await?, service.router.registry());
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;

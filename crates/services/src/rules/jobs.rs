@@ -4,6 +4,7 @@
 //! canceled if the client disconnects or memory runs low.
 
 mod erasure;
+mod training;
 
 pub use erasure::{Erasure, ErasureResult};
 
@@ -15,17 +16,21 @@ use std::{
     time::{Duration, Instant},
 };
 use tokio::sync::{mpsc, oneshot};
-use tollgate_node::{calls::system, runtime::executors::READ_SNAPSHOT_TIMEOUT, security::Caller};
+use tollgate_analysis::{
+    HistorySnapshot, Period, Progress, RankingOptions,
+    backtest::Backtest,
+    report,
+    results::{BacktestResult, PackReport},
+};
+use tollgate_node::{
+    calls::{models, system},
+    runtime::executors::READ_SNAPSHOT_TIMEOUT,
+    security::Caller,
+};
 use tollgate_procedures::{Abort, system_call::SystemCall};
 use tollgate_registry::{Registry, schema_change::SchemaChange};
 use tollgate_rules::{
     PolicyName,
-    analysis::{
-        HistorySnapshot, Period, Progress,
-        backtest::Backtest,
-        report,
-        results::{BacktestResult, PackReport},
-    },
     runtime::schedules::{self, ScheduleStep},
 };
 use tollgate_schema::catalog::PackDef;
@@ -213,20 +218,22 @@ impl Job {
         candidate: &PackDef,
         reinstates: bool,
         period: Period,
+        ranking: RankingOptions,
     ) -> Result<BacktestResult> {
+        let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
         let (views, registry) = self.snapshot()?;
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
-        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period }
+        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }
             .run(&HistorySnapshot::new(&views), self)?)
     }
 
     /// Builds the report of a pack's decisions during `period`.
-    pub fn report(&mut self, pack: &str, period: &Period) -> Result<PackReport> {
+    pub fn report(&mut self, pack: &str, period: &Period, ranking: &RankingOptions) -> Result<PackReport> {
         let (views, registry) = self.snapshot()?;
-        Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, self)?)
+        Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, ranking, self)?)
     }
 
     /// Evaluates a scheduled policy for all of its entities. `is_due` is `true` for an automatic run and

@@ -6,6 +6,7 @@ pub mod background;
 pub mod conflict;
 pub mod deployment;
 pub mod jobs;
+mod pack_tests;
 
 use crate::status::node_status::ProcessMonitor;
 use std::sync::Arc;

@@ -158,7 +158,7 @@ fn procedure(
         failed: failures,
         repeated: repeats,
         is_short,
-        rules: match &registered.policy {
+        rules: match registered.decision_policy() {
             Some(policy) => rules_of_policy(policy),
             None => rules_by_number(&registered.rules(), counted),
         },

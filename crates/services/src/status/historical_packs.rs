@@ -5,8 +5,19 @@
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_node::calls::{CallError, router::CallRouter, system};
-use tollgate_rules::{Exposure, HistoricalPack, casework::decisions::RulesetFind, model::Ruleset};
+use tollgate_node::calls::{
+    CallError, models,
+    router::CallRouter,
+    schema_change::{SchemaRejection, run_in_background},
+    system,
+};
+use tollgate_rules::{
+    Exposure, HistoricalPack,
+    casework::decisions::{RulesetFind, StoredRuleset},
+    model::Ruleset,
+    model_store::ModelSet,
+};
+use tollgate_schema::ddl;
 
 /// Maximum number of cached rulesets. A full cache is cleared entirely, so the limit is higher than the
 /// number of decisions in one response, each of which may use a different ruleset.
@@ -26,10 +37,32 @@ pub async fn compile<T: Send + 'static>(
     let stored =
         system::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
     let Some(stored) = stored else { return Ok(Err(format!("ruleset {ruleset} is not stored"))) };
+    let _models = match load_models(router, &stored, pack.clone()).await {
+        Ok(models) => models,
+        Err(SchemaRejection::Call(error)) => return Err(error),
+        Err(error) => return Ok(Err(error.to_string())),
+    };
     let compiled =
         tokio::task::spawn_blocking(move || HistoricalPack::compile(&stored, &pack).map(work)).await;
     let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
     Ok(compiled.map_err(|error| format!("the stored rules no longer compile: {error}")))
+}
+
+/// Loads the models that a stored version of a pack references.
+async fn load_models(
+    router: &CallRouter,
+    stored: &StoredRuleset,
+    name: String,
+) -> Result<ModelSet, SchemaRejection> {
+    if !stored.ddl.contains("sha256:") {
+        return Ok(ModelSet::default());
+    }
+    let text = stored.ddl.clone();
+    let find = move || ddl::parse(&text).ok()?.packs.into_iter().find(|pack| pack.name == name);
+    match run_in_background(find).await? {
+        Some(pack) => models::load(router, &pack).await,
+        None => Ok(ModelSet::default()),
+    }
 }
 
 /// The exposures of a pack's policies.

@@ -6,12 +6,12 @@ use crate::rules::deployment::active_pack;
 use anyhow::{Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tollgate_cluster::consensus::Consensus;
-use tollgate_node::peers::cluster::Cluster;
-use tollgate_rules::analysis::{
+use tollgate_analysis::{
     HistorySnapshot, Progress,
     erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
 };
+use tollgate_cluster::consensus::Consensus;
+use tollgate_node::peers::cluster::Cluster;
 use utoipa::ToSchema;
 
 /// Maximum number of search passes. An entity that remains active creates new rows between passes.

@@ -1,0 +1,212 @@
+//! Tests of imported events, label times and reused event IDs.
+
+use super::{
+    operations::{DAY_US, NoProgress},
+    *,
+};
+use rand::{Rng, SeedableRng, rngs::StdRng};
+use serde_json::{Value as Json, json};
+use tollgate_analysis::{
+    HistorySnapshot,
+    backtest::Backtest,
+    import::{
+        ImportEvents, ImportedEvent,
+        RowStatus::{self, *},
+    },
+    mapping::PastEvent,
+};
+use tollgate_procedures::abort::Abort;
+use tollgate_rules::runtime::labels::{EventLabel, Label, LabelReport};
+
+/// Returns a pack whose rule matches unless `column` is the number of frauds known for `entity`.
+fn counting(entity: &str, column: &str, settings: &str) -> PackDef {
+    let schema = "CREATE TABLE e (k BIGINT NOT NULL, at TIMESTAMP NOT NULL, id BIGINT NOT NULL, live BIGINT,
+            replayed BIGINT, shop BIGINT DEFAULT 0, action VARCHAR(8), label VARCHAR(8))
+            USING TTL 500 DAYS ON COLUMN at;
+        PARTITION TABLE e ON COLUMN k; CREATE INDEX of_k ON e (k, at); CREATE INDEX of_shop ON e (shop, at);";
+    let policy = format!(
+        "policy = 'p'\nentities = {{ u = 'k', s = 'shop' }}\notherwise = {{ action = 'PASS' }}
+         [event]\ntable = 'e'\ntime = 'at'\ntime_mode = 'replay'\nid = 'id'\nlabel = 'label'\n{settings}
+         [[rule]]\nname = 'r'\naction = 'BLOCK'
+         when = \"{entity}.e.within('400d').filter(e, e.label == 'fraud').size() != {column}\""
+    );
+    PackDef { name: "p".into(), files: vec![("p.toml".into(), policy), ("schema.sql".into(), schema.into())] }
+}
+
+#[derive(Clone, Copy, Default)]
+struct Payment {
+    id: i64,
+    customer: i64,
+    day: i64,
+    /// The number of frauds that the live decision and a backtest should see.
+    live: i64,
+    replayed: i64,
+}
+
+/// A database in which today is day 200.
+struct Shop {
+    database: Database,
+    start_us: i64,
+    policy: PolicyName,
+}
+
+impl Shop {
+    fn new(pack: &PackDef) -> Shop {
+        let database = operations::Harness::new(pack).0;
+        let policy = PolicyName { pack: "p".into(), policy: "p".into() };
+        Shop { start_us: database.now_us - 200 * DAY_US, database, policy }
+    }
+
+    fn time(&self, day: i64) -> i64 {
+        self.start_us + day * DAY_US
+    }
+
+    fn import(&mut self, Payment { id, customer, day, live, replayed }: Payment, fraud_on: i64) -> RowStatus {
+        let (at_us, label_known_us) = (self.time(day), Some(self.time(fraud_on)));
+        let mut values = [customer, id, live, replayed, 0].map(Value::BigInt).to_vec();
+        values.insert(1, Value::Timestamp(at_us));
+        let event = PastEvent { values, at_us, label: Some("fraud".into()), label_known_us, action: None };
+        let events =
+            vec![ImportedEvent::new(self.database.registry().policies().get("p", "p").unwrap(), event)];
+        self.database.call_system(&ImportEvents { policy: self.policy.clone(), events }).unwrap().unwrap()[0]
+            .status
+    }
+
+    fn decide(&mut self, Payment { id, customer, day, live, replayed }: Payment) -> Result<String, Abort> {
+        Ok(self
+            .database
+            .call("p", (customer, Value::Timestamp(self.time(day)), id, live, replayed, 0))?
+            .get("action"))
+    }
+
+    /// Checks the number of frauds that a new payment of customer 0 sees.
+    #[track_caller]
+    fn expect(&mut self, day: i64, live: i64) {
+        self.database.now_us += 1000;
+        let id = self.database.now_us;
+        assert_eq!(self.decide(Payment { id, day, live, ..Payment::default() }).unwrap(), "PASS");
+    }
+
+    fn label(&mut self, id: i64, label: &str, day: Option<i64>) -> Result<LabelReport, Abort> {
+        self.send(EventLabel {
+            known_us: day.map(|day| self.time(day)),
+            ..EventLabel::new(id.to_string(), Some(label))
+        })
+    }
+
+    fn send(&mut self, label: EventLabel) -> Result<LabelReport, Abort> {
+        self.database.call_system(&Label { policy: self.policy.clone(), column: None, labels: vec![label] })
+    }
+
+    fn backtest(&self, candidate: Option<&PackDef>) -> Result<Json, Abort> {
+        let registry = self.database.registry();
+        let change = candidate.map(|pack| SchemaChange::by_pack(registry, pack, 0).unwrap().0);
+        let (active, candidate) = (registry.policies(), change.as_ref().map(SchemaChange::after));
+        let backtest = Backtest {
+            pack: "p",
+            active,
+            candidate,
+            reinstates: false,
+            ranking: Default::default(),
+            period: 0..i64::MAX,
+        };
+        Ok(json!(backtest.run(&HistorySnapshot::new(&self.database.read_snapshots()), &mut NoProgress)?))
+    }
+}
+
+#[test]
+fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
+    const STEPS: usize = 240;
+    for (seed, entity) in [(0, "u"), (1, "s"), (2, "u")] {
+        let (random, mut shop) = (&mut StdRng::seed_from_u64(seed), Shop::new(&counting(entity, "live", "")));
+        let events = [(); STEPS].map(|()| (random.random_range(0..4), random.random_range(0..50_i64)));
+        let is_imported = |step: usize| step.is_multiple_of(2);
+        // An import labels its own event. A live decision is followed by a label for any event so far.
+        let labels = Vec::from_iter((0..STEPS).map(|step| {
+            let event = if is_imported(step) { step } else { random.random_range(0..=step) };
+            (event, events[event].1 + random.random_range(0..12), is_imported(step) || random.random())
+        }));
+        let order = |step: usize| (if is_imported(step) { events[step].1 } else { i64::MAX }, step);
+        for (step, &(customer, day)) in events.iter().enumerate() {
+            let counts = |other: usize, labels: &[(usize, i64, bool)]| {
+                let latest = labels.iter().filter(|it| it.0 == other && it.1 <= day).max_by_key(|it| it.1);
+                (entity == "s" || events[other].0 == customer) && latest.is_some_and(|it| it.2)
+            };
+            let live = (0..step).filter(|other| counts(*other, &labels[..step])).count() as i64;
+            let replayed =
+                (0..STEPS).filter(|it| order(*it) < order(step) && counts(*it, &labels)).count() as i64;
+            let (payment, (event, known, is_fraud)) =
+                (Payment { id: step as i64, customer, day, live, replayed }, labels[step]);
+            if is_imported(step) {
+                assert_eq!([(); 2].map(|()| shop.import(payment, known)), [Imported, Duplicate]);
+            } else {
+                assert_eq!(shop.decide(payment).unwrap(), "PASS", "seed {seed}, step {step}");
+                shop.label(event as i64, if is_fraud { "fraud" } else { "ok" }, Some(known)).unwrap();
+            }
+        }
+        for (candidate, decisions) in [(None, STEPS / 2), (Some(counting(entity, "replayed", "")), STEPS)] {
+            let after = &shop.backtest(candidate.as_ref()).unwrap()["policies"][0]["after"];
+            assert_eq!(json!([after["decisions"], after["declined"]["hits"]]), json!([decisions, 0]));
+        }
+        let wrong = shop.backtest(Some(&counting(entity, "replayed + 1", ""))).unwrap();
+        assert_eq!(wrong["policies"][0]["after"]["declined"]["hits"], STEPS);
+    }
+}
+
+#[test]
+fn corrections_apply_and_survive_a_repeated_import() {
+    let (mut shop, payment) = (Shop::new(&counting("u", "live", "")), Payment::default());
+    shop.import(payment, 7);
+    shop.expect(10, 1);
+    shop.import(payment, 14);
+    shop.expect(10, 0);
+    shop.expect(14, 1);
+    shop.label(0, "ok", None).unwrap();
+    shop.import(payment, 14);
+    shop.expect(20, 0);
+    shop.label(0, "fraud", None).unwrap();
+    shop.expect(1, 1);
+    shop.label(0, "fraud", Some(201)).unwrap();
+    shop.expect(200, 0);
+    shop.database.now_us += DAY_US;
+    shop.expect(201, 1);
+    for (day, problem) in [(-1, "before the event"), (900, "in the future")] {
+        assert!(shop.label(0, "fraud", Some(day)).unwrap_err().to_string().contains(problem));
+    }
+    assert_eq!(shop.backtest(None).unwrap()["policies"][0]["differing"], 0);
+}
+
+#[test]
+fn loaded_rows_are_reported_until_an_import_adopts_them() {
+    let (pack, payment) = (counting("u", "live", ""), Payment::default());
+    let mut shop = Shop::new(&pack);
+    shop.database.call("E.insert", (0, Value::Timestamp(shop.time(0)), 0, 0, 0, 0, "PASS", "fraud")).unwrap();
+    assert!(shop.backtest(Some(&pack)).unwrap_err().to_string().contains("rules import"));
+    shop.expect(1, 1);
+    assert!(shop.backtest(Some(&pack)).unwrap()["warnings"].to_string().contains("without a decision: 1"));
+    assert_eq!(shop.import(Payment { live: 9, ..payment }, 7), Rejected);
+    assert_eq!(shop.import(payment, 7), Adopted);
+    assert_eq!(shop.import(Payment { id: 1, day: -301, ..payment }, 7), Expired);
+    assert!((1..9).all(|customer| shop.import(Payment { customer, ..payment }, 7) == Rejected));
+    assert!(shop.decide(payment).unwrap_err().to_string().contains("imported"));
+    shop.expect(6, 0);
+    shop.expect(7, 1);
+    let verified = shop.backtest(None).unwrap();
+    assert_eq!(json!([verified["policies"][0]["differing"], verified["warnings"]]), json!([0, []]));
+}
+
+#[test]
+fn reused_id_is_rejected_or_resolved_by_the_customer_key() {
+    for (entity, settings, is_unique) in [("s", "", true), ("u", "global_ids = true", true), ("u", "", false)]
+    {
+        let mut shop = Shop::new(&counting(entity, "live", settings));
+        let accepted =
+            (0..12).filter(|&customer| shop.decide(Payment { customer, ..Payment::default() }).is_ok());
+        assert_eq!(accepted.count() == 1, is_unique);
+        assert_eq!(shop.label(0, "fraud", None).unwrap().ambiguous.is_empty(), is_unique);
+        let label = |key: &str| EventLabel { key: Some(key.into()), ..EventLabel::new("0", Some("fraud")) };
+        assert_eq!(["0", "99"].map(|key| shop.send(label(key)).unwrap().unknown.len()), [0, 1]);
+        shop.expect(1, 1);
+        assert_eq!(shop.database.table("e").column::<Option<String>>("label").iter().flatten().count(), 1);
+    }
+}

@@ -1,0 +1,46 @@
+//! Exports a training set from the stored history, as Parquet.
+
+use super::Job;
+use anyhow::Result;
+use std::io::Write;
+use tollgate_analysis::{
+    HistorySnapshot, Period, select_policy,
+    training::{HistoryExport, TrainingSet},
+};
+use tollgate_formats::columnar::{DatasetWriter, Field, RowGroup};
+use tollgate_node::calls::models;
+use tollgate_procedures::Abort;
+use tollgate_registry::schema_change::SchemaChange;
+use tollgate_rules::CompiledCatalog;
+use tollgate_schema::catalog::PackDef;
+use tollgate_sys::clock;
+
+impl Job {
+    /// Writes the training set of a policy in `candidate`, or in the deployed pack if it has no files.
+    pub fn export_training_set(
+        &mut self,
+        candidate: &PackDef,
+        policy: Option<&str>,
+        period: Period,
+        out: impl Write + Send,
+    ) -> Result<()> {
+        let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
+        let (views, registry) = self.snapshot()?;
+        let catalog = &match candidate.files.is_empty() {
+            true => CompiledCatalog::from(registry.catalog().clone()),
+            false => SchemaChange::by_pack(&registry, candidate, 0)?.0.after().clone(),
+        };
+        let policies = catalog.policies();
+        let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
+        let fields = Vec::from_iter(set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)));
+        let (mut writer, mut group) = (DatasetWriter::new(&fields, out)?, RowGroup::new(&fields));
+        let export =
+            HistoryExport { set, active: registry.policies(), catalog, period, now_us: clock::wall_us() };
+        let warnings = export.run(&HistorySnapshot::new(&views), self, &mut |row| {
+            writer.push(&mut group, row).map_err(|error| Abort::user(error.to_string()))
+        })?;
+        self.check_revoked()?;
+        writer.write(&mut group)?;
+        Ok(writer.finish(set.metadata(&warnings))?)
+    }
+}
