@@ -9,7 +9,7 @@ const outcomesByAction = new Map();
 export const isDecline = (outcome) => outcome === "reject" || outcome === "block";
 
 export function cacheOutcomes(decisions) {
-  for (const { action, outcome } of decisions) outcomesByAction.set(action, outcome);
+  for (const { action, outcome } of decisions) if (action) outcomesByAction.set(action, outcome);
 }
 
 export const outcomeOf = (action) => outcomesByAction.get(action);
@@ -18,7 +18,8 @@ export const actions = () => [...outcomesByAction.keys()].sort();
 /** Renders an action with the icon and color of its outcome. */
 export function badge(action, outcome = outcomeOf(action)) {
   const mark = ICONS[outcome];
-  return h("span.badge", { class: outcome }, mark && h("span", { "aria-hidden": "true" }, mark), action);
+  const text = action === "" ? "Imported" : action;
+  return h("span.badge", { class: outcome }, mark && h("span", { "aria-hidden": "true" }, mark), text);
 }
 
 /** The score that the server reports when too few rules could be evaluated. */

@@ -80,20 +80,20 @@ export function deployment(pack, { files }, onChanged) {
       reasonField(),
       dropdown("Guard", "guard", GUARDS),
       pack.guards.some(({ demoted }) => demoted) && checkbox("Reinstate demoted rules", "reinstate"),
+      Object.keys(files).some((name) => name.endsWith(".test.toml")) && checkbox("Skip tests", "skip_tests"),
     ],
     submit: pack.four_eyes ? "Request approval" : "Deploy",
     command: (values) =>
       command(["deploy", pack.pack], {
         guard: values.guard,
         reinstate: Boolean(values.reinstate),
+        "skip-tests": Boolean(values.skip_tests),
         ...authorOptions(values),
       }),
     async onSubmit(values, work) {
       const guard = values.guard && (await guardOf(pack.pack, files, values, work));
-      if (!work.signal.aborted)
-        onChanged(
-          confirmation(await send(pack, [], { files, guard, reinstate: Boolean(values.reinstate) }, values)),
-        );
+      const options = { guard, reinstate: Boolean(values.reinstate), skip_tests: Boolean(values.skip_tests) };
+      if (!work.signal.aborted) onChanged(confirmation(await send(pack, [], { files, ...options }, values)));
     },
   };
 }

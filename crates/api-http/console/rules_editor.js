@@ -204,6 +204,7 @@ export class Editor {
       findings(name).some((item) => item.is_error) ? " (error)" : draft.hasChanged(name) && " (changed)";
     const names = Object.keys(draft.files).sort();
     const text = draft.files[file];
+    const isModel = text.startsWith("sha256:");
     const attributes = {
       name: file,
       "aria-label": file,
@@ -231,7 +232,14 @@ export class Editor {
         button("Edit", "edit", { key: "e" }),
         button("New file…", "add"),
         names.length > 1 && button("Remove file…", "remove"),
-        button("Download", "download"),
+        !isModel && button("Download", "download"),
+        isModel &&
+          h(
+            "p.quiet",
+            "This is a reference to a stored model. To replace it, paste the output of ",
+            h("code", "tollgate rules models --upload FILE"),
+            ".",
+          ),
         h("p.quiet", h("kbd", "Esc"), " leaves the editor. Your draft is saved in this browser tab."),
       ),
     );

@@ -40,10 +40,12 @@ export async function tables() {
     throw new Failure("rejected", (response.statusstring ?? "Could not load the catalog").replace(/\.$/, ""));
   const [{ schema: columns, data: rows }] = response.results;
   const columnIndex = (columnName) => columns.findIndex(({ name }) => name === columnName);
-  const [table, name, type] = ["TABLE_NAME", "COLUMN_NAME", "TYPE_NAME"].map(columnIndex);
+  const [table, name, type, code] = ["TABLE_NAME", "COLUMN_NAME", "TYPE_NAME", "DATA_TYPE"].map(columnIndex);
+  // The catalog identifies these two types only by their JDBC codes.
+  const typeOf = (row) => ({ 16: "BOOLEAN", 1111: "UUID" })[row[code]] ?? row[type];
   const all = new Map();
   for (const row of rows)
-    all.set(row[table], [...(all.get(row[table]) ?? []), { name: row[name], type: row[type] }]);
+    all.set(row[table], [...(all.get(row[table]) ?? []), { name: row[name], type: typeOf(row) }]);
   return all;
 }
 

@@ -16,6 +16,12 @@ const EVENTS_SHOWN = 12;
 /** The event time is shown only if it differs from the decision time by at least this much. */
 const LATE_MS = 60_000;
 
+const CONTRIBUTION_METHODS = {
+  tree_shap: "TreeSHAP values, in units of the trees' raw output, such as log-odds.",
+  sampled_shapley: "Estimated Shapley values relative to the model's sample rows, in units of the score.",
+  tree_path: "Approximated from the decision paths, in units of the trees' raw output, such as log-odds.",
+};
+
 const OUTCOME_LABELS = {
   accept: "Accepted",
   review: "Held for review",
@@ -136,7 +142,34 @@ export function ruleResults(decision, showsAll) {
       section("reasons", "Matched rules", h("ol", reasons), judged_again && h("p.hint", reevaluatedHint)),
     unknown.length > 0 && section("unknown", "Not evaluated (missing data)", list(unknown, true)),
     cleared.some(Boolean) && section("others", "Passed checks", cleared),
+    decision.models?.length > 0 && section("models", "Models", decision.models.map(modelScore)),
+    decision.features && featureValues(decision.features),
   ];
+}
+
+/** Renders a model's score and the inputs that contributed most to it. */
+function modelScore({ name, score, contributions, method }) {
+  const known = (seen) => value(seen === "?" ? null : seen);
+  const row = ({ input, value: seen, contribution }) =>
+    h(
+      "tr",
+      h("th", { scope: "row" }, h("code", input)),
+      h("td", known(seen)),
+      h("td", `${contribution > 0 ? "+" : ""}${contribution.toFixed(6)}`),
+    );
+  return h(
+    "div",
+    h("h3", `${name}: score `, known(score)),
+    contributions?.length > 0 && [
+      table(["Input", "Value", "Contribution"], contributions.map(row)),
+      h("p.hint", CONTRIBUTION_METHODS[method]),
+    ],
+  );
+}
+
+function featureValues(features) {
+  const row = ([name, seen]) => h("tr", h("td", h("code", name)), h("td", value(seen)));
+  return section("features", "Features", table(["Feature", "Value"], Object.entries(features).map(row)));
 }
 
 /** Returns the outcome and its reasons as one sentence. */

@@ -75,11 +75,13 @@ pub(crate) fn requirement(method: &Method, path: &str) -> Requirement {
             | ["packs", _, "history"]
             | ["packs", _, "ledgers", _, _],
         ) => Read(Decisions),
-        (_, ["packs", _, "pull"]) => Read(Decisions),
-        (_, ["packs", _, "check" | "diff" | "backtest" | "report"]) => Read(Rules),
+        (_, ["packs", _, "pull"]) | (true, ["model-files", ..]) => Read(Decisions),
+        (_, ["model-files", ..]) if *method == Method::POST => Change(Rules),
+        (_, ["packs", _, "check" | "diff" | "backtest" | "export" | "report"]) => Read(Rules),
         (_, ["packs", _] | ["packs", _, "shadow" | "rollback"] | ["packs", _, "policies", _, "run"]) => {
             Change(Rules)
         }
+        (_, ["packs", _, "policies", _, "import"]) => Change(Rules),
         (true, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Read(Review),
         (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
         // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.

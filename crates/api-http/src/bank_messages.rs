@@ -33,14 +33,14 @@ pub(crate) async fn decide(
     deadline: Option<Instant>,
 ) -> Result<PolicyResponse, ApiError> {
     let endpoint = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
-    let message = endpoint.format.read(body, &endpoint.inputs, &policy.event.parameters);
+    let message = endpoint.format.read(body, &endpoint.inputs, policy.event.fields());
     let message = message.map_err(|error| policies::parse_error(policy, error))?;
-    // Fields that transactions share are copied into every event, its tokenized form and its fallback row.
+    // Fields that transactions share are copied into every event, its prepared form and its fallback row.
     budget::reserve_request(
         body.len() + message.events.iter().map(|event| 3 * event.len() + CALL_BYTES).sum::<usize>(),
     )?;
     let events = message
-        .tokenized_events(policy, context.router.token_key(), clock::wall_us())
+        .prepared_events(policy, context.router.token_key(), clock::wall_us())
         .map_err(AdmissionError::from)?;
     let mut rows = Vec::new();
     for event in &events {
@@ -52,7 +52,7 @@ pub(crate) async fn decide(
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {
         let call = SingleCall { procedure, parameters, destination: None, identity: None };
-        calls.push(call::submit(context, call, time_left()).await?);
+        calls.push(call::submit_prepared(context, call, time_left()).await?);
     }
     let mut status = StatusCode::OK;
     for (pending, row) in calls.into_iter().zip(&mut rows) {
@@ -77,5 +77,6 @@ pub(crate) async fn decide(
         media_type: (!has_no_content).then(|| endpoint.format.media_type()),
         body: response_body,
         is_replayed: false,
+        warning: None,
     })
 }

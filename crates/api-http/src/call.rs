@@ -57,18 +57,19 @@ pub(crate) fn to_json(value: &impl serde::Serialize) -> Result<Vec<u8>, ApiError
 
 /// Runs a call. The wait for space in the executor's queue has a timeout, but execution does not.
 pub(crate) async fn run(context: &Arc<HttpContext>, call: SingleCall<'_>) -> Result<Reply, CallError> {
-    reply(submit(context, call, Duration::MAX).await?).await
+    reply(submit_prepared(context, call.prepare(&context.router)?, Duration::MAX).await?).await
 }
 
-/// Submits a call to its executor. Waits for queue space for `max_wait` or `HTTP_ADMISSION_MAX_MS`, whichever
-/// is shorter.
-pub(crate) async fn submit(
+/// Submits a prepared call to its executor. Waits for queue space for `max_wait` or `HTTP_ADMISSION_MAX_MS`,
+/// whichever is shorter.
+pub(crate) async fn submit_prepared(
     context: &HttpContext,
     call: SingleCall<'_>,
     max_wait: Duration,
 ) -> Result<Pending, AdmissionError> {
     let timeout = max_wait.min(Duration::from_millis(limits::HTTP_ADMISSION_MAX_MS));
-    let submitted = tokio::time::timeout(timeout, call.submit(&context.router, &context.latency)).await;
+    let submitted =
+        tokio::time::timeout(timeout, call.submit_prepared(&context.router, &context.latency)).await;
     submitted.unwrap_or(Err(AdmissionError::Busy))
 }
 

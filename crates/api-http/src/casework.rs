@@ -27,7 +27,7 @@ use tollgate_rules::{
     },
     model::ReviewState,
     runtime::{
-        labels::{AMBIGUOUS, EventLabel, Label},
+        labels::{AMBIGUOUS, EventLabel, Label, LabelValue},
         ledgers::{
             EntryState, HolderStatement, Holding, LedgerAppeals, LedgerDispute, LedgerGive, LedgerStatement,
             PendingAppeals,
@@ -125,6 +125,18 @@ fn authorize_key_listing(context: &HttpContext, caller: &Caller, pack: &str) -> 
     let mut policies = registry.policies().iter().filter(|policy| policy.id.pack.eq_ignore_ascii_case(pack));
     if policies.any(|policy| masking::has_personal_keys(policy, registry.catalog())) {
         require_personal(caller, "list", &format!("keys of {pack}"))?;
+    }
+    Ok(())
+}
+
+/// Requires the PERSONAL permission if the key of the policy's first entity is personal.
+fn authorize_key_lookup(context: &HttpContext, caller: &Caller, policy: &PolicyName) -> Result<(), ApiError> {
+    let registry = context.router.registry();
+    if let Ok(deployed) = registry.policies().find(policy)
+        && let Some(entity) = deployed.sources.entities.first()
+        && masking::is_personal_key(deployed, registry.catalog(), &entity.name)
+    {
+        require_personal(caller, "look up", &format!("a holder of {}", deployed.id.full_name))?;
     }
     Ok(())
 }
@@ -355,16 +367,7 @@ async fn suppress(
     JsonBody(request): JsonBody<SuppressionRequest>,
 ) -> Result<Json<SuppressionReceipt>, ApiError> {
     let SuppressionRequest { holder, mut rules, lasts: DurationArg(duration_us), reason, author } = request;
-    let registry = node.router.registry();
-    if let Ok(deployed) = registry.policies().find(&policy)
-        && deployed
-            .sources
-            .entities
-            .first()
-            .is_some_and(|it| masking::is_personal_key(deployed, registry.catalog(), &it.name))
-    {
-        require_personal(&caller, "look up", &format!("a holder of {}", deployed.id.full_name))?;
-    }
+    authorize_key_lookup(&node, &caller, &policy)?;
     rules.sort_unstable();
     rules.dedup();
     run_call(
@@ -380,10 +383,24 @@ async fn suppress(
 struct LabelRequest {
     /// The column to set. The default is the policy's label column.
     column: Option<String>,
-    /// Pairs of event ID and label. A null label removes the current one.
-    #[schema(value_type = Vec<Vec<Option<String>>>)]
-    labels: Vec<(String, Option<String>)>,
+    /// Arrays of event ID, label and, optionally, the time at which the label became known and the key of the
+    /// event's first entity. A null label removes the current one.
+    #[schema(value_type = Vec<Vec<serde_json::Value>>)]
+    labels: Vec<LabelEntry>,
+    /// The time from an event until its label became known, such as `7d`, for labels without their own time.
+    #[schema(value_type = Option<String>)]
+    delay: Option<DurationArg>,
 }
+
+/// An event ID, its label, the time of the label, and an entity key.
+#[derive(Deserialize)]
+#[serde(expecting = "[id, label], [id, label, known_at] or [id, label, known_at, key]")]
+struct LabelEntry(
+    String,
+    Option<LabelValue>,
+    #[serde(default)] Option<TimestampArg>,
+    #[serde(default)] Option<String>,
+);
 
 /// The result of labeling events.
 #[derive(Serialize, ToSchema)]
@@ -414,10 +431,23 @@ async fn label(
     Path(policy): Path<PolicyName>,
     JsonBody(request): JsonBody<LabelRequest>,
 ) -> Result<Json<LabelResult>, ApiError> {
+    if request.labels.iter().any(|entry| entry.3.is_some()) {
+        authorize_key_lookup(&context, &caller, &policy)?;
+    }
+    if let Some(LabelEntry(id, ..)) = request.labels.iter().find(|it| it.1.is_none() && it.2.is_some()) {
+        let reason =
+            format!("removing the label of {id} takes no time; to change it at that time, send a new label");
+        return Err(ApiError::parameter("labels", reason));
+    }
     let (mut unknown, mut ambiguous) = (Vec::new(), Vec::new());
     for labels in request.labels.chunks(LABEL_BATCH_SIZE) {
         caller.check_revoked()?;
-        let labels = labels.iter().cloned().map(|(id, label)| EventLabel { id, label }).collect();
+        let labels = Vec::from_iter(labels.iter().map(|LabelEntry(id, label, known_at, key)| EventLabel {
+            known_us: known_at.as_ref().map(|time| time.0),
+            delay_us: request.delay.as_ref().map(|delay| delay.0),
+            key: key.clone(),
+            ..EventLabel::new(id, label.as_deref())
+        }));
         let call = Label { policy: policy.clone(), column: request.column.clone(), labels };
         let report = system::call(&context.router, None, call).await?;
         unknown.extend(report.unknown);
@@ -427,7 +457,7 @@ async fn label(
     }
     let registry = context.router.registry();
     let policy = registry.policies().find(&policy).ok().filter(|_| request.column.is_none());
-    let labels: BTreeSet<&str> = request.labels.iter().filter_map(|(_, label)| label.as_deref()).collect();
+    let labels: BTreeSet<&str> = request.labels.iter().filter_map(|entry| entry.1.as_deref()).collect();
     let label_warnings = labels.iter().filter_map(|label| policy?.event.label_warning(label));
     let warnings = label_warnings.chain(ambiguous.iter().map(|id| format!("{id}: {AMBIGUOUS}"))).collect();
     let labeled = request.labels.len() - unknown.len() - ambiguous.len();

@@ -451,7 +451,7 @@ struct RuleTotal {
 )]
 async fn summary(State(context): State<Arc<HttpContext>>) -> Result<Json<DecisionTotals>, ApiError> {
     let registry = context.router.registry();
-    let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
+    let policies = registry.named().filter_map(|registered| registered.decision_policy());
     let entries =
         policies.map(|policy| totals(policy, policy.stats.counters.outcomes(), policy.stats.counters.hits()));
     let policies: Vec<PolicyTotals> = entries.chain(compiled_procedure_totals(&context, &registry)).collect();

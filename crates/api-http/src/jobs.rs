@@ -2,6 +2,8 @@
 //!
 //! The response is newline-delimited JSON: `progress` lines, followed by the result or an `error`.
 
+mod training;
+
 use crate::{
     HttpContext,
     admin::OperationLock,
@@ -22,15 +24,12 @@ use tokio::{
     sync::mpsc,
     time::{error::Elapsed, timeout},
 };
-use tollgate_node::security::Caller;
-use tollgate_rules::{
-    PolicyName,
-    analysis::{
-        Period,
-        results::{BacktestResult, PackReport},
-    },
-    casework::masking,
+use tollgate_analysis::{
+    Period, RankingOptions,
+    results::{BacktestResult, PackReport},
 };
+use tollgate_node::security::Caller;
+use tollgate_rules::{PolicyName, casework::masking};
 use tollgate_services::rules::jobs::{
     Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
 };
@@ -49,6 +48,7 @@ type Jobs = State<(Arc<HttpContext>, OperationLock)>;
 pub(crate) fn routes(context: &Arc<HttpContext>) -> OpenApiRouter {
     OpenApiRouter::new()
         .routes(routes!(backtest))
+        .routes(routes!(training::export))
         .routes(routes!(report))
         .routes(routes!(erase))
         .routes(routes!(run))
@@ -76,6 +76,8 @@ struct BacktestRequest {
     /// The event time at which to stop, exclusive.
     #[schema(value_type = Option<String>)]
     until: Option<TimestampArg>,
+    #[serde(default)]
+    ranking: RankingOptions,
 }
 
 /// Backtest rules against past events
@@ -103,8 +105,10 @@ async fn backtest(
     // The candidate rules can read any column.
     caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
     let period = period(request.since, request.until);
-    stream_job(&context, &lock, caller, format, move |job| job.backtest(&pack, request.reinstate, period))
-        .await
+    stream_job(&context, &lock, caller, format, move |job| {
+        job.backtest(&pack, request.reinstate, period, request.ranking)
+    })
+    .await
 }
 
 /// The period of a report.
@@ -117,6 +121,8 @@ struct ReportRequest {
     /// The event time at which to stop, exclusive.
     #[schema(value_type = Option<String>)]
     until: Option<TimestampArg>,
+    #[serde(default)]
+    ranking: RankingOptions,
 }
 
 /// Report the performance of each rule
@@ -147,7 +153,7 @@ async fn report(
         caller.audit_personal_read(format_args!("a report of {pack}"));
     }
     stream_job(&context, &lock, caller, format, move |job| {
-        job.report(&pack, &period(request.since, request.until))
+        job.report(&pack, &period(request.since, request.until), &request.ranking)
     })
     .await
 }
@@ -280,6 +286,20 @@ struct JobStream<T> {
     format: JobFormat,
 }
 
+fn start_job<T: Send + 'static>(
+    context: &Arc<HttpContext>,
+    lock: &OperationLock,
+    caller: Caller,
+    work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
+) -> Result<mpsc::Receiver<JobEvent<T>>, ApiError> {
+    let permit = lock.begin("another backtest, export, report, run or erasure is in progress")?;
+    let job = Job::start(&context.rules, Some(caller), move |job| {
+        let _permit = permit;
+        work(job)
+    });
+    job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))
+}
+
 async fn stream_job<T: Send + 'static>(
     context: &Arc<HttpContext>,
     lock: &OperationLock,
@@ -287,13 +307,7 @@ async fn stream_job<T: Send + 'static>(
     format: JobFormat,
     work: impl FnOnce(&mut Job) -> anyhow::Result<T> + Send + 'static,
 ) -> Result<JobStream<T>, ApiError> {
-    let permit = lock.begin("another backtest, report, run or erasure is in progress")?;
-    let job = Job::start(&context.rules, Some(caller), move |job| {
-        let _permit = permit;
-        work(job)
-    });
-    let mut events =
-        job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))?;
+    let mut events = start_job(context, lock, caller, work)?;
     let first = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
     if let Ok(Some(JobEvent::End(Err(error)))) = &first {
         return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));

@@ -25,11 +25,13 @@ mod exports;
 mod handlers;
 mod health;
 mod histories;
+mod import;
 mod jobs;
 mod lists;
 mod max_age;
 mod mcp;
 mod metrics;
+mod model_files;
 mod openapi;
 mod origins;
 mod packs;
@@ -109,6 +111,7 @@ fn router(
         .routes(routes!(sql::handle))
         .routes(routes!(streams::list))
         .routes(routes!(streams::read))
+        .routes(routes!(import::handle))
         .routes(routes!(mcp::handle))
         .routes(routes!(openapi::show))
         .merge(decisions::routes())
@@ -116,6 +119,7 @@ fn router(
         .merge(lists::routes())
         .merge(tokens::routes())
         .merge(packs::routes())
+        .merge(model_files::routes())
         .merge(casework::routes())
         .merge(session::routes())
         .merge(accounts::routes())

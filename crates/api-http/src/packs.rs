@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_config::limits;
 use tollgate_node::{
-    calls::{schema_change::SchemaRejection, system},
+    calls::{models, schema_change::SchemaRejection, system},
     security::Caller,
 };
 use tollgate_registry::{
@@ -319,6 +319,9 @@ struct PackDeployment {
     /// Whether to deploy despite such a conflict.
     #[serde(default)]
     force: bool,
+    /// Whether to deploy without running the pack's test cases.
+    #[serde(default)]
+    skip_tests: bool,
 }
 
 /// The guards to place on new and changed rules.
@@ -369,6 +372,7 @@ async fn deploy(
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: request.reinstate };
     let mut deployment =
         DeployRequest { terms, ..deploy_request(&caller, &headers, request.author, request.note) };
+    deployment.skips_tests = request.skip_tests;
     if let Some(bases) = request.bases {
         let (bases, author) = (parse_bases(&bases)?, deployment.author.clone());
         deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
@@ -428,6 +432,7 @@ async fn check(
 ) -> Result<Json<PackCheck>, ApiError> {
     let (registry, pack) =
         (context.router.registry(), candidate(deployed_pack(&context, &name)?.name, request.files)?);
+    let _models = models::load(&context.router, &pack).await?;
     let checked = analyze(move || {
         let mut costs = Vec::new();
         let findings = match check_pack(&registry, &pack) {
@@ -616,6 +621,9 @@ impl From<SchemaRejection> for ApiError {
             SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
             SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
             SchemaRejection::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
+            SchemaRejection::TestsFailed(_) => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "tests_failed", text)
+            }
             SchemaRejection::Unknown(_) => ApiError::not_found(text),
             SchemaRejection::RulesetChanged { .. } => {
                 ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)

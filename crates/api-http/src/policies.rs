@@ -27,16 +27,19 @@ use tollgate_rules::{
     Policy,
     formats::{
         json_event::{self, MessageError},
-        json_response, tokens,
+        json_response, prepare, tokens, unknown_fields,
     },
     model::Format,
-    runtime::decide,
+    runtime::{decide, dry_run::DETAIL_COLUMNS},
 };
 use tollgate_schema::value::Value;
 use tollgate_sys::clock;
 
 /// The reason reported in a fallback response.
 pub(crate) const PAST_DEADLINE: &str = "Not evaluated within the deadline";
+
+/// The query parameter that evaluates an event without storing anything.
+pub(crate) const DRY_RUN: &str = "dry_run";
 
 static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 
@@ -48,11 +51,19 @@ pub(crate) struct PolicyResponse {
     pub(crate) body: Vec<u8>,
     /// Whether this is the stored response for the request's `Idempotency-Key`.
     pub(crate) is_replayed: bool,
+    /// A field of the request that appears to be misspelled.
+    pub(crate) warning: Option<MessageError>,
 }
 
 impl PolicyResponse {
     fn json(status: StatusCode, body: Vec<u8>) -> PolicyResponse {
-        PolicyResponse { status, media_type: Some("application/json"), body, is_replayed: false }
+        PolicyResponse {
+            status,
+            media_type: Some("application/json"),
+            body,
+            is_replayed: false,
+            warning: None,
+        }
     }
 
     /// Returns the headers specific to this response, as name-value pairs.
@@ -65,7 +76,12 @@ impl PolicyResponse {
 impl IntoResponse for PolicyResponse {
     fn into_response(self) -> Response {
         let header = |(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value));
-        (self.status, HeaderMap::from_iter(self.headers().map(header)), Body::from(self.body)).into_response()
+        let mut headers = HeaderMap::from_iter(self.headers().map(header));
+        if let Some(warning) = self.warning {
+            let text = warning.to_string().escape_default().to_string();
+            headers.insert("tollgate-warning", text.try_into().expect("the text is printable ASCII"));
+        }
+        (self.status, headers, Body::from(self.body)).into_response()
     }
 }
 
@@ -91,7 +107,8 @@ pub(crate) async fn decide(
     body: &[u8],
     started: Instant,
 ) -> Result<PolicyResponse, ApiError> {
-    let identity = identity(headers)?;
+    let is_dry_run = is_dry_run(uri)?;
+    let identity = identity(headers)?.filter(|_| !is_dry_run);
     let deadline = deadline(headers, started)?;
     loop {
         caller.check_call(&context.router.registry(), procedure)?;
@@ -100,18 +117,25 @@ pub(crate) async fn decide(
                 Box::pin(bank_messages::decide(context, uri, (procedure, &policy), body, deadline));
             return response.await.map_err(|error| with_field_name(&policy, error));
         }
-        let error = match evaluate(context, &policy, procedure, body, identity, deadline).await {
+        let mut warning = None;
+        let error = match evaluate(context, &policy, procedure, body, identity, deadline, &mut warning).await
+        {
             Ok(Some(reply)) => {
-                let response = match decode_reply(context, uri, policy, &reply)? {
-                    (ReplyShape::Current(policy), row) => respond(StatusCode::OK, &policy, &row, started),
-                    (ReplyShape::Historical(names), row) => {
+                let (shape, row) = decode_reply(context, uri, policy, &reply)?;
+                let mut response = match shape {
+                    ReplyShape::Current(policy) => respond(StatusCode::OK, &policy, &row, started),
+                    ReplyShape::Historical(names) => {
                         PolicyResponse::json(StatusCode::OK, json_response::json_from_columns(&names, &row))
                     }
                 };
-                return Ok(PolicyResponse { is_replayed: reply.is_replayed, ..response });
+                if is_dry_run {
+                    append_details(&row, &mut response.body);
+                }
+                return Ok(PolicyResponse { is_replayed: reply.is_replayed, warning, ..response });
             }
             Ok(None) => {
                 return fallback(context, &policy, body, started)
+                    .map(|response| PolicyResponse { warning, ..response })
                     .map_err(|error| with_field_name(&policy, error));
             }
             Err(error) => with_field_name(&policy, error),
@@ -130,8 +154,33 @@ pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId
     let Some(procedure) = registry.find_path(uri.path()) else {
         return Err(path_not_found(uri));
     };
-    let policy = registry.get(procedure).policy.clone();
-    Ok((procedure, policy.expect("only policies register paths")))
+    let policy = registry.get(procedure).policy.clone().expect("only policies register paths");
+    match is_dry_run(uri)? {
+        true => Ok((
+            registry.find(&policy.trigger.dry_run_procedure()).ok_or_else(|| path_not_found(uri))?,
+            policy,
+        )),
+        false => Ok((procedure, policy)),
+    }
+}
+
+fn is_dry_run(uri: &Uri) -> Result<bool, ApiError> {
+    let mut parameters = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
+    let Some((_, value)) = parameters.find(|(name, _)| name == DRY_RUN) else { return Ok(false) };
+    value.to_ascii_lowercase().parse().map_err(|_| {
+        let error = ApiError::malformed(format!("invalid {DRY_RUN} value '{value:.80}'; use true or false"));
+        ApiError { parameter: Some(DRY_RUN.to_string()), ..error }
+    })
+}
+
+/// Adds the features and model scores at the end of a dry run's `row` to the JSON object in `body`.
+fn append_details(row: &[Value], body: &mut Vec<u8>) {
+    body.pop();
+    for (name, json) in DETAIL_COLUMNS.iter().zip(&row[row.len() - DETAIL_COLUMNS.len()..]) {
+        let separator = if body.len() > 1 { "," } else { "" };
+        body.extend_from_slice(format!("{separator}\"{name}\":{json}").as_bytes());
+    }
+    body.push(b'}');
 }
 
 pub(crate) fn path_not_found(uri: &Uri) -> ApiError {
@@ -160,23 +209,38 @@ async fn evaluate(
     body: &[u8],
     identity: Option<&[u8]>,
     deadline: Option<Instant>,
+    warning: &mut Option<MessageError>,
 ) -> Result<Option<Reply>, ApiError> {
-    let parameters = encode_event(context, policy, body)?;
+    let parameters = encode_event(context, policy, body, warning)?;
     let procedure = context.router.admit_id(procedure)?;
     let call = SingleCall { procedure, parameters, destination: None, identity };
-    let Some(deadline) = deadline else { return Ok(Some(call::run(context, call).await?)) };
-    let pending = call::submit(context, call, deadline.saturating_duration_since(clock::now())).await?;
+    let max_wait =
+        deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
+    let pending = call::submit_prepared(context, call, max_wait).await?;
+    let Some(deadline) = deadline else { return Ok(Some(call::reply(pending).await?)) };
     Ok(tokio::time::timeout_at(deadline.into(), call::reply(pending)).await.ok().transpose()?)
 }
 
-fn encode_event(context: &HttpContext, policy: &Policy, body: &[u8]) -> Result<Vec<u8>, ApiError> {
+fn encode_event(
+    context: &HttpContext,
+    policy: &Policy,
+    body: &[u8],
+    warning: &mut Option<MessageError>,
+) -> Result<Vec<u8>, ApiError> {
     let http = policy.trigger.http.as_ref().expect("the policy was looked up by its HTTP path");
     let mut parameters = Vec::with_capacity(256);
-    json_event::read(body, &http.inputs, &policy.event.parameters, &mut parameters)
-        .map_err(|error| parse_error(policy, error))?;
-    if policy.has_tokens() {
+    *warning = json_event::read(
+        body,
+        &http.inputs,
+        policy.event.fields(),
+        policy.event.unknown_fields,
+        &mut parameters,
+    )
+    .map_err(|error| parse_error(policy, error))?;
+    warning.iter().for_each(|warning| context.router.log_misspelling(policy, warning));
+    if policy.event.needs_preparation() {
         parameters =
-            tokens::tokenize(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
+            prepare::parameters(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
                 .map_err(AdmissionError::from)?;
     }
     Ok(parameters)
@@ -203,7 +267,7 @@ fn fallback(
 ) -> Result<PolicyResponse, ApiError> {
     let row = decide::fallback_response(
         policy,
-        &encode_event(context, policy, body)?,
+        &encode_event(context, policy, body, &mut None)?,
         clock::wall_us(),
         PAST_DEADLINE,
     );
@@ -229,7 +293,11 @@ pub(crate) fn decode_reply(
     let response = reply.success()?;
     let malformed = || ApiError::internal("procedure result is not a valid policy decision");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(malformed)?;
-    let names = || table.columns().map(|(name, _)| name);
+    let fields = match is_dry_run(uri)? {
+        true => table.columns().count().checked_sub(DETAIL_COLUMNS.len()).ok_or_else(malformed)?,
+        false => usize::MAX,
+    };
+    let names = || table.columns().take(fields).map(|(name, _)| name);
     let matches = |policy: &Arc<Policy>| policy.outputs.has_response_columns(names());
     let policy =
         Some(policy).filter(matches).or_else(|| Some(policy_at(context, uri).ok()?.1).filter(matches));
@@ -241,18 +309,17 @@ pub(crate) fn decode_reply(
 
 fn respond(status: StatusCode, policy: &Policy, row: &[Value], started: Instant) -> PolicyResponse {
     let mut json = Vec::with_capacity(512);
-    json_response::write_json(&policy.outputs, row, started.elapsed().as_micros() as f64 / 1000.0, &mut json);
+    json_response::write_json(policy, row, started.elapsed().as_micros() as f64 / 1000.0, &mut json);
     PolicyResponse::json(status, json)
 }
 
 /// Replaces the parameter name in an error with the name of the request field that the caller sent.
 fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
-    let names = policy.event.parameters.iter().map(|parameter| &parameter.name);
-    let inputs = policy.trigger.http.iter().flat_map(|http| &http.inputs);
-    if let Some(parameter) = &mut error.parameter
-        && let Some((_, input)) = names.zip(inputs).find(|(name, _)| *name == parameter)
+    // An unknown field can have the name of a column that is mapped to another field.
+    if let (Some(parameter), Some(http)) = (&mut error.parameter, &policy.trigger.http)
+        && !error.message.starts_with(unknown_fields::UNKNOWN_FIELD)
     {
-        *parameter = input.member();
+        *parameter = policy.event.path_of(&http.inputs, parameter);
     }
     error
 }

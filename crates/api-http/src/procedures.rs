@@ -68,7 +68,9 @@ pub(crate) async fn call(
     let destination = destination.partition;
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
     let is_replayed = reply.is_replayed;
-    let json = reply.encode_with(|reply| to_json(&ProcedureResult::new(&reply.success()?))).await?;
+    let types = context.router.registry().get(procedure).procedure.result_types.clone();
+    let json =
+        reply.encode_with(move |reply| to_json(&ProcedureResult::new(&reply.success()?, &types))).await?;
     let mut response = json_response(StatusCode::OK, json)?;
     if is_replayed {
         response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));

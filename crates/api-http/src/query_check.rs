@@ -40,7 +40,7 @@ pub(crate) fn check(api: &ApiDescription, method: &Method, uri: &Uri) -> Result<
 /// router will reject the request or serve a console page, whose scripts interpret the query string.
 fn valid_names<'a>(api: &'a ApiDescription, method: &Method, path: &str) -> Option<Vec<&'a str>> {
     if !is_server_path(path) {
-        return Some(Vec::new());
+        return Some(vec![crate::policies::DRY_RUN]);
     }
     if schemas::is_registry_path(path) {
         return Some([schemas::PARAMETERS, schemas::LIST_PARAMETERS].concat());

@@ -14,6 +14,7 @@ use tollgate_schema::{
         response::{APP_STATUS_NOT_SET, Response, Tables},
     },
     mask::Mask,
+    types::Type,
 };
 use utoipa::ToSchema;
 
@@ -28,16 +29,17 @@ pub(crate) struct ProcedureResult<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     app_status_text: Option<&'a str>,
     #[schema(value_type = Vec<ResultTable<'a>>)]
-    results: ByTable<'a, ResultTable<'a>>,
+    results: TypedTables<'a>,
 }
 
 impl<'a> ProcedureResult<'a> {
-    pub(crate) fn new(response: &Response<'a>) -> ProcedureResult<'a> {
+    /// `types` are the procedure's result types, if it declares them.
+    pub(crate) fn new(response: &Response<'a>, types: &'a [Vec<Type>]) -> ProcedureResult<'a> {
         ProcedureResult {
             status: "ok",
             app_status: Some(response.app_status).filter(|status| *status != APP_STATUS_NOT_SET),
             app_status_text: response.app_status_text,
-            results: ByTable(response.tables, ResultTable::new),
+            results: TypedTables(response.tables, types),
         }
     }
 }
@@ -50,6 +52,20 @@ impl<T: Serialize> Serialize for ByTable<'_, T> {
         let mut list = serializer.serialize_seq(Some(usize::from(self.0.count)))?;
         for table in self.0.iter() {
             list.serialize_element(&self.1(table.map_err(S::Error::custom)?))?;
+        }
+        list.end()
+    }
+}
+
+/// A JSON array of [`ResultTable`]s, with the declared column types of each.
+struct TypedTables<'a>(Tables<'a>, &'a [Vec<Type>]);
+
+impl Serialize for TypedTables<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut list = serializer.serialize_seq(None)?;
+        for (position, table) in self.0.iter().enumerate() {
+            let types = self.1.get(position).map_or(&[][..], Vec::as_slice);
+            list.serialize_element(&ResultTable::new(table.map_err(S::Error::custom)?, types))?;
         }
         list.end()
     }
@@ -73,30 +89,40 @@ struct ResultColumn<'a> {
 }
 
 impl<'a> ResultTable<'a> {
-    fn new(table: TableReader<'a>) -> ResultTable<'a> {
-        let columns = table.columns().map(|(name, code)| ResultColumn { name, type_name: code::name(code) });
-        ResultTable { columns: columns.collect(), rows: RowArrays(table) }
+    fn new(table: TableReader<'a>, types: &'a [Type]) -> ResultTable<'a> {
+        // A replayed reply can predate a schema change.
+        let is_current = table.columns().map(|(_, code)| code).eq(types.iter().copied().map(code::of));
+        let types = if is_current { types } else { &[] };
+        let columns = table.columns().enumerate().map(|(position, (name, code))| {
+            let type_name = match types.get(position) {
+                Some(Type::Boolean) => "BOOLEAN",
+                Some(Type::Uuid) => "UUID",
+                _ => code::name(code),
+            };
+            ResultColumn { name, type_name }
+        });
+        ResultTable { columns: columns.collect(), rows: RowArrays(table, types) }
     }
 }
 
 /// The rows of a table, serialized as `[[cell, …], …]`.
-pub(crate) struct RowArrays<'a>(pub(crate) TableReader<'a>);
+pub(crate) struct RowArrays<'a>(pub(crate) TableReader<'a>, pub(crate) &'a [Type]);
 
 impl Serialize for RowArrays<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        struct Cells<'a>(RowReader<'a>);
+        struct Cells<'a>(RowReader<'a>, &'a [Type]);
         impl Serialize for Cells<'_> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let mut list = serializer.serialize_seq(None)?;
-                for cell in self.0 {
-                    list.serialize_element(&Cell::of::<S>(cell)?)?;
+                for (position, cell) in self.0.enumerate() {
+                    list.serialize_element(&Cell::of::<S>(cell, self.1.get(position))?)?;
                 }
                 list.end()
             }
         }
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
-            list.serialize_element(&Cells(row.map_err(S::Error::custom)?))?;
+            list.serialize_element(&Cells(row.map_err(S::Error::custom)?, self.1))?;
         }
         list.end()
     }
@@ -113,6 +139,7 @@ impl Serialize for RowObjects<'_> {
             list.serialize_element(&Named {
                 names: &names,
                 cells: row.map_err(S::Error::custom)?,
+                types: &[],
                 mask: None,
             })?;
         }
@@ -124,6 +151,8 @@ impl Serialize for RowObjects<'_> {
 pub(crate) struct Named<'a> {
     pub(crate) names: &'a [&'a str],
     pub(crate) cells: RowReader<'a>,
+    /// The declared column types, if known.
+    pub(crate) types: &'a [Type],
     /// The personal data mask of the row's table.
     pub(crate) mask: Option<&'a Mask>,
 }
@@ -131,9 +160,12 @@ pub(crate) struct Named<'a> {
 impl Serialize for Named<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.names.len()))?;
-        for (name, cell) in self.names.iter().zip(self.cells) {
-            let cell = Cell::of::<S>(cell)?;
-            match self.mask.and_then(|mask| mask.named(name, &cell.0.to_value()?)) {
+        for (position, (name, cell)) in self.names.iter().zip(self.cells).enumerate() {
+            let cell = Cell::of::<S>(cell, self.types.get(position))?;
+            match self.mask.and_then(|mask| mask.named(name, &cell.value.to_value()?)) {
+                Some(substitute) if cell.is_boolean => {
+                    map.serialize_entry(name, &substitute.as_boolean(Type::Boolean))?
+                }
                 Some(substitute) => map.serialize_entry(name, &json_of(&substitute))?,
                 None => map.serialize_entry(name, &cell)?,
             }
@@ -142,18 +174,25 @@ impl Serialize for Named<'_> {
     }
 }
 
-struct Cell<'a>(RawParam<'a>);
+struct Cell<'a> {
+    value: RawParam<'a>,
+    is_boolean: bool,
+}
 
 impl<'a> Cell<'a> {
-    fn of<S: Serializer>(cell: Result<RawParam<'a>, CodecError>) -> Result<Cell<'a>, S::Error> {
-        cell.map(Cell).map_err(S::Error::custom)
+    fn of<S: Serializer>(
+        cell: Result<RawParam<'a>, CodecError>,
+        declared: Option<&Type>,
+    ) -> Result<Cell<'a>, S::Error> {
+        Ok(Cell { value: cell.map_err(S::Error::custom)?, is_boolean: declared == Some(&Type::Boolean) })
     }
 }
 
 impl Serialize for Cell<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.0 {
+        match self.value {
             RawParam::Null | RawParam::Omitted => serializer.serialize_unit(),
+            RawParam::TinyInt(v) if self.is_boolean => serializer.serialize_bool(v != 0),
             RawParam::TinyInt(v) => serializer.serialize_i8(v),
             RawParam::SmallInt(v) => serializer.serialize_i16(v),
             RawParam::Integer(v) => serializer.serialize_i32(v),
@@ -218,12 +257,12 @@ mod tests {
             {"name":"AT","type":"TIMESTAMP"},{"name":"RATIO","type":"FLOAT"}],
             "rows":[[9223372036854775807,"0.000000000001","a\"é","00FF",-1,0.5],[null,null,null,null,null,null]]}]}"#;
         assert_eq!(
-            serde_json::to_string(&ProcedureResult::new(&response)).unwrap(),
+            serde_json::to_string(&ProcedureResult::new(&response, &[])).unwrap(),
             expected.replace("\n            ", "")
         );
         let response = Response { app_status: 3, ..Response::success(1, Tables::default()) };
         assert_eq!(
-            serde_json::to_string(&ProcedureResult::new(&response)).unwrap(),
+            serde_json::to_string(&ProcedureResult::new(&response, &[])).unwrap(),
             r#"{"status":"ok","app_status":3,"results":[]}"#
         );
     }
@@ -248,8 +287,8 @@ mod tests {
             let length = (cut_table.len() as i32 - 4).to_be_bytes();
             cut_table[..4].copy_from_slice(&length);
             let tables = Tables { count: 1, bytes: &cut_table };
-            assert!(serde_json::to_string(&ByTable(tables, ResultTable::new)).is_err(), "cut at {cut}");
+            assert!(serde_json::to_string(&TypedTables(tables, &[])).is_err(), "cut at {cut}");
         }
-        let _ = serde_json::to_string(&ByTable(tables, ResultTable::new));
+        let _ = serde_json::to_string(&TypedTables(tables, &[]));
     }
 }

@@ -37,6 +37,7 @@ use tollgate_schema::{
     },
     mask::Mask,
     suggest::did_you_mean,
+    types::Type,
 };
 use utoipa::{IntoParams, ToSchema};
 
@@ -106,10 +107,12 @@ pub(crate) async fn read(
         None => call_builtin(&context, StreamRead::NAME, partition, call.parameters()).await?,
     };
     let name = stream.name.clone();
+    let types: Vec<Type> = stream.visible().iter().map(|column| column.column_type).collect();
     // Reload the catalog, because more columns may have been marked as personal during the read.
     let registry = context.router.registry();
     let mask = caller.mask(registry.catalog(), id);
-    let json = reply.encode_with(move |reply| page(&name, partition, offset, reply, mask.as_ref())).await?;
+    let json =
+        reply.encode_with(move |reply| page(&name, partition, offset, reply, mask.as_ref(), &types)).await?;
     let age_ms = copy.map_or(0, |copy| copy.age.as_millis());
     Ok(([(AGE_HEADER, age_ms.to_string())], json_response(StatusCode::OK, json)?).into_response())
 }
@@ -180,6 +183,7 @@ fn page(
     offset: i64,
     reply: &Reply,
     mask: Option<&Mask>,
+    types: &[Type],
 ) -> Result<Vec<u8>, ApiError> {
     let response = reply.success()?;
     let StreamPage { first_offset, next_offset: end_offset, rows } =
@@ -188,7 +192,8 @@ fn page(
     let last = last.and_then(|mut row| row.next()?.ok()?.as_integer());
     // A read past the end returns no rows and does not advance the offset.
     let next_offset = last.map_or(offset.max(first_offset), |last| last + 1);
-    let page = Page { stream, partition, first_offset, next_offset, end_offset, rows: Rows(rows, mask) };
+    let page =
+        Page { stream, partition, first_offset, next_offset, end_offset, rows: Rows(rows, mask, types) };
     to_json(&page)
 }
 
@@ -206,7 +211,7 @@ struct StreamRow<'a> {
 }
 
 /// Stream rows, serialized as `[{"offset","timestamp_us","values":{…}}]`.
-struct Rows<'a>(TableReader<'a>, Option<&'a Mask>);
+struct Rows<'a>(TableReader<'a>, Option<&'a Mask>, &'a [Type]);
 
 impl Serialize for Rows<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -221,7 +226,7 @@ impl Serialize for Rows<'_> {
             list.serialize_element(&StreamRow {
                 offset,
                 timestamp_us,
-                values: Named { names: &names, cells, mask: self.1 },
+                values: Named { names: &names, cells, mask: self.1, types: self.2 },
             })?;
         }
         list.end()

@@ -388,7 +388,7 @@ impl<'a> VoltTable<'a> {
     fn new(table: TableReader<'a>) -> VoltTable<'a> {
         let schema: Vec<_> = table.columns().map(|(name, code)| VoltColumn { name, code }).collect();
         debug_assert!(schema.iter().all(|column| code::to_type(column.code).is_some()));
-        VoltTable { status: i8::MIN, schema, data: RowArrays(table) }
+        VoltTable { status: i8::MIN, schema, data: RowArrays(table, &[]) }
     }
 }
 

@@ -7,7 +7,10 @@ use crate::{
     produce_budget::ProduceBudget,
     topics::{ProcedureTopic, Topic},
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 use tollgate_config::limits;
 use tollgate_engine::{
     call::{Call, PartitionId, Target},
@@ -28,9 +31,9 @@ use tollgate_rules::{
     OnError, Policy,
     formats::{
         json_event::{self, MessageError},
-        json_response, tokens,
+        json_response, prepare, tokens, unknown_fields,
     },
-    model::Format,
+    model::{Format, Input},
 };
 use tollgate_sys::{clock, offload::NETWORK_THREAD_BYTES_MAX};
 
@@ -215,7 +218,7 @@ impl Inbound<'_> {
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
             let read = match reader.translating_policy {
-                None => reader.decode(record.key, record.value, &mut set),
+                None => reader.prepared(record.key, record.value, &mut set),
                 Some(policy) => match reader.events(policy, record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
@@ -277,6 +280,8 @@ struct RecordReader<'a> {
     policy: Option<&'a Policy>,
     /// The policy, if records need translation because they are bank messages or have fields to tokenize.
     translating_policy: Option<&'a Policy>,
+    /// The result of checking the field names of each Avro or Protobuf record type in the batch.
+    checked_types: parking_lot::Mutex<BTreeMap<Vec<u8>, Result<(), MessageError>>>,
 }
 
 impl<'a> RecordReader<'a> {
@@ -305,6 +310,7 @@ impl<'a> RecordReader<'a> {
             }),
             policy,
             translating_policy,
+            checked_types: Default::default(),
         })
     }
 
@@ -321,17 +327,49 @@ impl<'a> RecordReader<'a> {
         let value =
             value.ok_or_else(|| DecodeError::Malformed { reason: "the record has no value".to_string() })?;
         let start = out.len();
-        let (inputs, parameters) = (&endpoint.inputs, &policy.event.parameters);
+        let (inputs, parameters) = (&endpoint.inputs, policy.event.fields());
         let result = if self.decoder_policy.is_some() {
             let members = self.decoder.members(value)?;
+            self.check_record_type(self.policy.unwrap_or(policy), inputs, value).map_err(decode_error)?;
             json_event::convert(members.iter().map(|member| Ok(member.as_deref())), inputs, parameters, out)
         } else {
-            json_event::read(split_header(value).map_or(value, |(_, data)| data), inputs, parameters, out)
+            let json = split_header(value).map_or(value, |(_, data)| data);
+            json_event::read(json, inputs, parameters, policy.event.unknown_fields, out)
+                .map(|warning| warning.iter().for_each(|it| self.router.log_misspelling(policy, it)))
         };
         result.inspect_err(|_| out.truncate(start)).map_err(decode_error)
     }
 
-    /// Returns the tokenized events in a record.
+    /// Checks the schema of a record for unknown fields, once per batch.
+    fn check_record_type(&self, policy: &Policy, inputs: &[Input], value: &[u8]) -> Result<(), MessageError> {
+        let (record_type, mut checked) = (self.decoder.record_type(value), self.checked_types.lock());
+        if let Some(result) = checked.get(record_type) {
+            return result.clone();
+        }
+        let result = self.decoder.declared_fields(record_type).iter().try_for_each(|fields| {
+            let names = fields.names.iter().map(String::as_str);
+            unknown_fields::check(policy.event.unknown_fields, inputs, &fields.parent, names)
+                .map(|warning| warning.iter().for_each(|it| self.router.log_misspelling(policy, it)))
+        });
+        checked.entry(record_type.to_vec()).or_insert(result).clone()
+    }
+
+    /// Decodes a record into the empty `set`, and computes the policy's inputs and tokens.
+    fn prepared(
+        &self,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        set: &mut Vec<u8>,
+    ) -> Result<(), DecodeError> {
+        self.decode(key, value, set)?;
+        if let Some(policy) = self.policy.filter(|policy| policy.event.needs_preparation()) {
+            *set = prepare::parameters(&policy.event, &policy.trigger, self.router.token_key(), set)
+                .map_err(|error| field_error(policy, error))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the prepared events in a record.
     fn events(
         &self,
         policy: &Policy,
@@ -341,28 +379,22 @@ impl<'a> RecordReader<'a> {
         let token_key = self.router.token_key();
         let sets = match &policy.trigger.kafka {
             Some(endpoint) if !matches!(endpoint.format, Format::Json) => {
-                let message = endpoint.format.read(
-                    value.unwrap_or_default(),
-                    &endpoint.inputs,
-                    &policy.event.parameters,
-                );
-                message.map_err(decode_error)?.tokenized_events(policy, token_key, clock::wall_us())
+                let message =
+                    endpoint.format.read(value.unwrap_or_default(), &endpoint.inputs, policy.event.fields());
+                message
+                    .map_err(decode_error)?
+                    .prepared_events(policy, token_key, clock::wall_us())
+                    .map_err(|error| field_error(policy, error))?
             }
             _ => {
                 let mut set = Vec::new();
-                self.decode(key, value, &mut set)?;
-                tokens::tokenize(&policy.event, &policy.trigger, token_key, &set).map(|set| vec![set])
+                self.prepared(key, value, &mut set)?;
+                vec![set]
             }
         };
         let malformed = |reason| DecodeError::Malformed { reason };
-        let to_field_error = |error| match (error, &policy.trigger.kafka) {
-            (ParameterError::Value { position, reason, .. }, Some(endpoint)) => {
-                DecodeError::Member { member: endpoint.inputs[position].member(), reason }
-            }
-            (error, _) => malformed(error.to_string()),
-        };
         let event = |set: Vec<u8>| Ok((self.partition_of(&set).map_err(malformed)?, set));
-        sets.map_err(to_field_error)?.into_iter().map(event).collect()
+        sets.into_iter().map(event).collect()
     }
 
     /// Returns the partition that a parameter set is routed to.
@@ -384,6 +416,15 @@ impl<'a> RecordReader<'a> {
             Some(policy) => tokens::masked(&policy.event, error.to_string()),
             None => error.to_string(),
         }
+    }
+}
+
+fn field_error(policy: &Policy, error: ParameterError) -> DecodeError {
+    match (error, &policy.trigger.kafka) {
+        (ParameterError::Value { name, reason, .. }, Some(endpoint)) => {
+            DecodeError::Member { member: policy.event.path_of(&endpoint.inputs, &name), reason }
+        }
+        (error, _) => DecodeError::Malformed { reason: error.to_string() },
     }
 }
 

@@ -67,7 +67,7 @@ pub(crate) fn policy_decoder(policy: Option<&Arc<Policy>>) -> Option<Result<Deco
         SchemaFormat::Avro => SchemaType::Avro,
         SchemaFormat::Protobuf => SchemaType::Protobuf,
     };
-    let members = endpoint.inputs.iter().zip(&policy?.event.parameters).map(|(input, parameter)| Member {
+    let members = endpoint.inputs.iter().zip(policy?.event.fields()).map(|(input, parameter)| Member {
         path: input.path.clone(),
         column_type: parameter.column_type,
         unit_us: match input.conversion {

@@ -30,7 +30,7 @@ pub(crate) enum Adapted {
     Replaced(Vec<u8>),
 }
 
-/// Returns the target of a call and the change to apply to its parameters, including tokenization.
+/// Returns the target of a call and the change to apply to its parameters, including inputs and tokens.
 #[inline]
 pub(crate) fn adapt(
     router: &CallRouter,
@@ -38,7 +38,7 @@ pub(crate) fn adapt(
     policy: Option<&Policy>,
     call: &Invocation<'_>,
 ) -> Result<(Target, Adapted), AdmissionError> {
-    if let Some(set) = router.tokenize(policy, call.params)? {
+    if let Some(set) = router.prepare(policy, call.params)? {
         return Ok((router.target_of(procedure, &set, call.destination)?, Adapted::Replaced(set)));
     }
     match (procedure.kind, call.destination) {
@@ -87,6 +87,12 @@ fn with_key_of(
     match key.column_type {
         Type::Varchar { .. } => writer.put_str(&of_kind(KeyKind::Varchar).to_string()),
         Type::Varbinary { .. } => writer.put_bytes(&of_kind(KeyKind::Varbinary).to_be_bytes()),
+        Type::Uuid => {
+            let mut keys = (0..u32::MAX).map(|number| format!("{number:08x}-0000-0000-0000-000000000000"));
+            writer.put_str(
+                &keys.find(|key| ring.partition_of_bytes(key.as_bytes()) == partition).unwrap_or_default(),
+            )
+        }
         _ => writer.put_i32(of_kind(KeyKind::Integer)),
     };
     writer.finish();

@@ -10,6 +10,7 @@ use tollgate_registry::Registry;
 use tollgate_rules::{
     Policy,
     model::{Conversion, EventTable, Format, HttpEndpoint, Input, is_server_path},
+    runtime::dry_run::DETAIL_COLUMNS,
 };
 
 /// Event objects that are nested more deeply are described without their fields, which bounds the recursion.
@@ -145,6 +146,12 @@ impl Builder<'_> {
             "description": "The number of milliseconds after which you receive a fallback decision",
             "schema": { "type": "integer", "minimum": 1 },
         })];
+        options.push(json!({
+            "name": crate::policies::DRY_RUN,
+            "in": "query",
+            "description": "Returns the decision that the event would receive, without storing or counting it",
+            "schema": { "type": "boolean" },
+        }));
         let mut responses = json!({
             "200": { "description": "The committed decision", "content": content(&response) },
             "202": { "description": "A fallback decision, because the deadline passed", "content": content(&response) },
@@ -152,6 +159,8 @@ impl Builder<'_> {
         if matches!(endpoint.format, Format::Json) {
             options.push(idempotency_key());
             responses["200"]["headers"] = replay_header();
+            responses["200"]["headers"]["Tollgate-Warning"] =
+                json!({ "description": "Names a misspelled field", "schema": { "type": "string" } });
         } else {
             responses["204"] = json!({ "description": "The message was processed and needs no response" });
         }
@@ -180,7 +189,7 @@ impl Builder<'_> {
             // Several columns can read one field, as in `given(location)` and `location.country`.
             let readers: Vec<_> = inputs.extract_if(.., |(_, input)| input.path[depth] == *field).collect();
             let is_required = readers.iter().any(|(index, input)| {
-                input.conversion != Conversion::Given && !event.parameters[*index].nullable
+                input.conversion != Conversion::Given && !event.fields()[*index].nullable
             });
             let (nested, direct): (Vec<_>, Vec<_>) =
                 readers.into_iter().partition(|(_, input)| input.path.len() > depth + 1);
@@ -190,15 +199,19 @@ impl Builder<'_> {
             let schema = match strictest.filter(|_| nested.is_empty()) {
                 Some((index, input)) => values::event_field(
                     input.conversion,
-                    event.parameters[index].column_type,
-                    event.bounds[index],
+                    event.fields()[index].column_type,
+                    event.field_bounds(index),
                 ),
                 None => self.add_event(&format!("{name} {field:.64}"), event, nested, depth + 1),
             };
             properties.insert(field.clone(), values::nullable_if(!is_required, schema));
             required.extend(is_required.then_some(field));
         }
-        self.add_schema(name, json!({ "type": "object", "properties": properties, "required": required }))
+        let mut schema = json!({ "type": "object", "properties": properties, "required": required });
+        if event.unknown_fields == tollgate_rules::model::UnknownFields::Reject && depth < DEPTH_MAX {
+            schema["additionalProperties"] = false.into();
+        }
+        self.add_schema(name, schema)
     }
 
     fn add_decision(&mut self, policy: &Policy) -> Value {
@@ -206,7 +219,24 @@ impl Builder<'_> {
         let properties: Map<_, _> = fields
             .map(|(name, field)| (name.clone(), values::decision_field(*field, &policy.event)))
             .collect();
-        let schema = json!({ "type": "object", "properties": properties, "required": Vec::from_iter(properties.keys()) });
+        let mut schema = json!({ "type": "object", "properties": properties, "required": Vec::from_iter(properties.keys()) });
+        let features = policy.logic.features.iter().map(|feature| {
+            (
+                feature.name.clone(),
+                values::nullable_if(true, values::response_value(feature.kind.column_type())),
+            )
+        });
+        let details = [
+            json!({ "properties": Map::from_iter(features) }),
+            json!({ "additionalProperties": { "type": ["number", "null"] } }),
+        ];
+        for (name, mut detail) in
+            DETAIL_COLUMNS.into_iter().zip(details).filter(|(name, _)| !properties.contains_key(*name))
+        {
+            detail["type"] = json!(["object", "null"]);
+            detail["description"] = "Present only in a dry run".into();
+            schema["properties"][name] = detail;
+        }
         self.add_schema(&format!("{} decision", policy.id.full_name), schema)
     }
 }

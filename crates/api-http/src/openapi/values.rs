@@ -28,7 +28,11 @@ pub(super) fn event_field(conversion: Conversion, column_type: Type, bounds: Inp
         Conversion::Bin => json!({ "type": "string", "description": "A card number" }),
         Conversion::Value => {
             let mut schema = request_value(column_type);
-            for (keyword, bound) in [("exclusiveMinimum", bounds.above), ("exclusiveMaximum", bounds.below)] {
+            for (keyword, bound) in [
+                ("exclusiveMinimum", bounds.above),
+                ("minimum", bounds.at_least),
+                ("exclusiveMaximum", bounds.below),
+            ] {
                 if let Some(bound) = bound {
                     schema[keyword] = bound.into();
                 }
@@ -48,6 +52,9 @@ pub(super) fn decision_field(field: OutputField, event: &EventTable) -> Value {
             Some(source) => (response_value(source.column_type), source.nullable, "A field of the event"),
             None => (response_value(Type::Timestamp), false, "The time of the event"),
         },
+        OutputField::Computed(_, column_type) => {
+            (response_value(column_type), true, "A value that the policy computes")
+        }
         // A fallback response has no ID unless the event has one.
         OutputField::Id => (text, event.id.is_none_or(|id| event.parameters[id].nullable), "The decision ID"),
         OutputField::At => (response_value(Type::Timestamp), false, "The time of the decision"),
@@ -90,7 +97,9 @@ fn request_value(column_type: Type) -> Value {
         Type::TinyInt => json!({ "type": ["integer", "boolean"], "minimum": -i8::MAX, "maximum": i8::MAX }),
         Type::SmallInt => integer(i16::MAX.into()),
         Type::Integer => integer(i32::MAX),
-        Type::BigInt | Type::Float | VARCHAR_DEFAULT => response_value(column_type),
+        Type::BigInt | Type::Float | Type::Boolean | Type::Uuid | VARCHAR_DEFAULT => {
+            response_value(column_type)
+        }
         Type::Decimal => json!({
             "type": ["number", "string"],
             "description": "Up to 38 digits, 12 of them after the decimal point; use a string to preserve precision",
@@ -110,12 +119,14 @@ fn request_value(column_type: Type) -> Value {
     }
 }
 
-fn response_value(column_type: Type) -> Value {
+pub(super) fn response_value(column_type: Type) -> Value {
     match column_type {
         Type::TinyInt | Type::SmallInt | Type::Integer => json!({ "type": "integer" }),
         Type::BigInt => json!({ "type": "integer", "format": "int64" }),
         Type::Float => json!({ "type": "number", "format": "double" }),
         Type::Decimal => json!({ "type": "number" }),
+        Type::Boolean => json!({ "type": "boolean" }),
+        Type::Uuid => json!({ "type": "string", "format": "uuid" }),
         Type::Varchar { .. } | Type::Varbinary { .. } => json!({ "type": "string" }),
         Type::Timestamp => json!({ "type": "string", "format": "date-time" }),
     }

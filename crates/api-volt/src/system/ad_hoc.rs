@@ -9,7 +9,7 @@ use std::time::Duration;
 use tollgate_node::{calls::volt::SystemError, security::Caller};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
-    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX},
+    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, response::BOOLEAN_COLUMNS},
     lexer,
 };
 use tollgate_services::sql::{self, Cancellation, Request, StatementError, StatementResult};
@@ -124,7 +124,11 @@ fn tables(results: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
 }
 
 /// Appends a result set as a table, stopping early once it exceeds the maximum frame size.
-fn with_rows(tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> ResultTables {
+fn with_rows(mut tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> ResultTables {
+    for position in (0..columns.len()).filter(|position| columns[*position].sql_type == SqlType::Boolean) {
+        let entry = format!(" {}.{position}", tables.tables().count);
+        tables.app_status_text.get_or_insert_with(|| BOOLEAN_COLUMNS.to_string()).push_str(&entry);
+    }
     let header = TableHeader::new(columns.iter().map(|column| (column.name.as_str(), column.column_type())));
     tables.with_header(&header, |table| {
         for row in rows {

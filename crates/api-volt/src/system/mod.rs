@@ -389,7 +389,11 @@ fn unknown(name: &str) -> SystemError {
 fn encode_response(handle: i64, outcome: Result<ResultTables, SystemError>) -> Vec<u8> {
     let mut out = Vec::new();
     match &outcome {
-        Ok(tables) => response::write_success(&mut out, handle, tables.tables()),
+        Ok(tables) => {
+            let success = response::Response::success(handle, tables.tables());
+            response::Response { app_status_text: tables.app_status_text.as_deref(), ..success }
+                .write(&mut out);
+        }
         Err(error) => volt::write_failure(&mut out, handle, error),
     }
     out

@@ -22,6 +22,8 @@ pub(super) type Column = (&'static str, Type);
 pub struct ResultTables {
     count: u16,
     bytes: Vec<u8>,
+    /// The application status text of the response.
+    pub(crate) app_status_text: Option<String>,
 }
 
 impl ResultTables {

@@ -23,6 +23,9 @@ pub(super) fn describe(column_type: Type) -> JdbcType {
     let number =
         |code, name, bits| JdbcType { code, name, size: bits, radix: Some(2), scale: None, octets: None };
     match column_type {
+        // VoltDB's loaders reject unknown type names, so only the code identifies these types.
+        Type::Boolean => JdbcType { code: 16, ..describe(column_type.physical()) },
+        Type::Uuid => JdbcType { code: 1111, ..describe(column_type.physical()) },
         Type::TinyInt => number(-6, "TINYINT", 7),
         Type::SmallInt => number(5, "SMALLINT", 15),
         Type::Integer => number(4, "INTEGER", 31),

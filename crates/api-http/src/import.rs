@@ -1,0 +1,217 @@
+//! The endpoint that imports historical events.
+
+use crate::{
+    HttpContext,
+    arguments::{DurationArg, Json, JsonBody},
+    budget,
+    error::ApiError,
+};
+use axum::extract::{Extension, Path, State};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use tollgate_analysis::{
+    import::{self, ImportEvents, ImportedEvent, RowResult, RowStatus},
+    mapping::ColumnMapping,
+};
+use tollgate_node::{calls::system, security::Caller};
+use tollgate_rules::{Policy, PolicyName, formats::tokens::TokenKey, model::ImportDefaults};
+use utoipa::ToSchema;
+
+/// Maximum number of events per transaction. The transaction blocks all partitions, so it must be short.
+const BATCH_EVENTS: usize = 200;
+
+const REQUEST_ROWS_MAX: usize = 10_000;
+
+/// Maximum number of distinct warnings in a response.
+const WARNINGS_MAX: usize = 20;
+
+/// The text of a JSON string, number or Boolean. Numbers keep all their digits.
+#[derive(Deserialize)]
+#[serde(try_from = "Box<RawValue>")]
+struct Cell(String);
+
+impl TryFrom<Box<RawValue>> for Cell {
+    type Error = String;
+
+    fn try_from(raw: Box<RawValue>) -> Result<Cell, String> {
+        match raw.get().as_bytes() {
+            [b'"', ..] => serde_json::from_str(raw.get()).map(Cell).map_err(|error| error.to_string()),
+            [b'[' | b'{', ..] => Err("expected a string, number, Boolean or null".to_string()),
+            _ => Ok(Cell(raw.get().to_string())),
+        }
+    }
+}
+
+/// Consecutive rows of a file. The options default to those in the policy's `[import]` section.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct ImportRequest {
+    /// The file's header.
+    columns: Vec<String>,
+    /// Up to 10,000 rows of strings, numbers, Booleans and nulls.
+    #[schema(value_type = Vec<Vec<Value>>)]
+    rows: Vec<Vec<Option<Cell>>>,
+    /// The number of the first row in the file, from which `#row` IDs are derived. The default is 1.
+    first_row: Option<u32>,
+    /// For events without IDs, the number of earlier rows in the file that have the same `event_columns` as
+    /// each row. By default, only the rows of this request are counted.
+    #[serde(default)]
+    occurrences: Vec<u32>,
+    /// The column with the labels.
+    label_column: Option<String>,
+    /// The column with the time at which each label became known.
+    label_time: Option<String>,
+    /// The time from an event until its label became known, such as `7d`.
+    #[schema(value_type = Option<String>)]
+    label_delay: Option<DurationArg>,
+    /// The format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`.
+    time_format: Option<String>,
+    /// The header of each event field that has another name in the file.
+    #[serde(default)]
+    map: BTreeMap<String, String>,
+}
+
+/// The result of importing rows.
+#[derive(Default, Serialize, ToSchema)]
+pub(crate) struct ImportResult {
+    /// The number of new events.
+    imported: u64,
+    /// The number of events whose rows had been stored by SQL or a bulk load.
+    adopted: u64,
+    /// The number of events that were already imported or decided.
+    duplicates: u64,
+    /// The number of `rejected` rows that are older than the table's TTL.
+    expired: u64,
+    /// The number of new labels.
+    labeled: u64,
+    /// The rows that were not stored.
+    rejected: Vec<RejectedRow>,
+    /// The indexes of the columns from which event values are read.
+    event_columns: Vec<usize>,
+    #[schema(value_type = Vec<String>)]
+    warnings: BTreeSet<String>,
+}
+
+/// A row that was not imported.
+#[derive(Serialize, ToSchema)]
+struct RejectedRow {
+    /// The index in the request's `rows`.
+    row: usize,
+    error: String,
+}
+
+impl ImportResult {
+    fn add(&mut self, row: usize, RowResult { status, is_labeled, error }: RowResult) {
+        match status {
+            RowStatus::Imported => self.imported += 1,
+            RowStatus::Adopted => self.adopted += 1,
+            RowStatus::Duplicate => self.duplicates += 1,
+            RowStatus::Expired => self.expired += 1,
+            RowStatus::Rejected => {}
+        }
+        self.labeled += u64::from(is_labeled);
+        self.rejected.extend(error.map(|error| RejectedRow { row, error }));
+    }
+}
+
+impl ImportRequest {
+    fn overrides(&self) -> ImportDefaults {
+        ImportDefaults {
+            label_column: self.label_column.clone(),
+            label_time: self.label_time.clone(),
+            label_delay_us: self.label_delay.as_ref().map(|delay| delay.0),
+            time_format: self.time_format.clone(),
+            columns: self.map.clone(),
+        }
+    }
+
+    /// Converts the row at index `row`.
+    fn event(
+        &self,
+        row: usize,
+        policy: &Policy,
+        mapping: &ColumnMapping,
+        key: Option<&TokenKey>,
+        warnings: &mut BTreeSet<String>,
+    ) -> Result<ImportedEvent, String> {
+        let (cells, number) = (&self.rows[row], u64::from(self.first_row.unwrap_or(1)) + row as u64);
+        if cells.len() != self.columns.len() {
+            return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
+        }
+        let event = mapping.read(policy, key, number, |at| Some(&*cells[at].as_ref()?.0), Vec::new())?;
+        if warnings.len() < WARNINGS_MAX {
+            warnings.extend(import::event_warnings(policy, &event));
+        }
+        Ok(ImportedEvent::new(policy, event))
+    }
+}
+
+/// Import past events
+#[utoipa::path(
+    post,
+    path = "/api/v1/packs/{pack}/policies/{policy}/import",
+    operation_id = "import_events",
+    tag = "packs",
+    params(PolicyName),
+    request_body = ImportRequest,
+    responses((status = 200, description = "The valid rows are stored.", body = ImportResult)),
+)]
+pub(crate) async fn handle(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<PolicyName>,
+    JsonBody(request): JsonBody<ImportRequest>,
+) -> Result<Json<ImportResult>, ApiError> {
+    budget::offload_handler().await;
+    let (registry, count) = (context.router.registry(), request.rows.len());
+    let (policies, catalog) = (registry.policies(), registry.catalog());
+    let policy = import::target(policies, &name).map_err(|error| ApiError::not_found(error.to_string()))?;
+    if count > REQUEST_ROWS_MAX {
+        return Err(ApiError::parameter(
+            "rows",
+            format!("{count} rows; send at most {REQUEST_ROWS_MAX} at a time"),
+        ));
+    }
+    let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
+    let mapping = mapping.map_err(|reason| ApiError::parameter("columns", reason))?;
+    let warnings =
+        mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));
+    let mut result = ImportResult {
+        warnings: warnings.collect(),
+        event_columns: mapping.event_columns(),
+        ..Default::default()
+    };
+    let mut copies = BTreeMap::new();
+    for start in (0..count).step_by(BATCH_EVENTS) {
+        let (mut rows, mut events) = (Vec::new(), Vec::new());
+        for row in start..count.min(start + BATCH_EVENTS) {
+            match request.event(row, policy, &mapping, context.router.token_key(), &mut result.warnings) {
+                Ok(mut event) => {
+                    if let Some(occurrence) = &mut event.occurrence {
+                        let next = copies.entry(event.id).or_insert(0);
+                        *occurrence = request.occurrences.get(row).copied().unwrap_or(0).max(*next);
+                        *next = occurrence.saturating_add(1);
+                    }
+                    rows.push(row);
+                    events.push(event);
+                }
+                Err(error) => result.rejected.push(RejectedRow { row, error: format!("{error:.500}") }),
+            }
+        }
+        caller.check_revoked()?;
+        let call = ImportEvents { policy: name.clone(), events };
+        let Some(results) = system::call_on_executor(&context.router, None, call).await? else {
+            return Err(ApiError::unavailable(
+                "busy",
+                "the policy changed during the import; retry the request",
+            ));
+        };
+        rows.into_iter().zip(results).for_each(|(row, outcome)| result.add(row, outcome));
+    }
+    result.rejected.sort_by_key(|rejected| rejected.row);
+    Ok(Json(result))
+}
