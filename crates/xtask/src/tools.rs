@@ -52,6 +52,11 @@ const PYARROW: [&str; 6] = [
     "SQLAlchemy==2.1.10",
 ];
 
+/// The build backend, type checker and dependencies of `python/` and its guide. They share pyarrow's
+/// environment.
+const PYTHON_PACKAGE: [&str; 5] =
+    ["flit_core", "mypy==2.5.0", "scikit-learn==1.9.1", "urllib3", "xgboost-cpu==3.2.0"];
+
 /// The OpenAPI client generator and validator for `tests/openapi`.
 const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-validator==0.9.0"];
 
@@ -77,8 +82,8 @@ fn download(steps: &mut Steps<'_>) {
     steps.step("S3 server and trace collector", |workspace, _| {
         install_python(workspace, "services", &SERVICES)
     });
-    steps.step("pyarrow, pandas and PostgreSQL's drivers", |workspace, _| {
-        install_python(workspace, "pyarrow", &PYARROW)
+    steps.step("pyarrow, pandas, XGBoost and PostgreSQL's drivers", |workspace, _| {
+        install_python(workspace, "pyarrow", &[&PYARROW[..], &PYTHON_PACKAGE].concat())
     });
     for version in JAVA_CLIENT_VERSIONS {
         steps.step(&format!("VoltDB's Java client {version}"), |workspace, _| {

@@ -1,0 +1,22 @@
+"""Client for Tollgate: decisions, labels, imports, training sets and models.
+
+See docs/guides/python.md in the Tollgate repository.
+"""
+
+from ._client import Client, Decision, ImportResult, Label, LabelResult
+from ._training import TrainingSet, read_training_set, save_model
+from ._transport import RequestError, TollgateError, UnavailableError
+
+__all__ = [
+    "Client",
+    "Decision",
+    "ImportResult",
+    "Label",
+    "LabelResult",
+    "RequestError",
+    "TollgateError",
+    "TrainingSet",
+    "UnavailableError",
+    "read_training_set",
+    "save_model",
+]

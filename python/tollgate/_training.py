@@ -1,0 +1,117 @@
+"""Reads training sets and saves trained models into a pack."""
+
+from __future__ import annotations
+
+import json
+import warnings
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, BinaryIO
+
+if TYPE_CHECKING:
+    import pandas
+
+_RANDOM_SAMPLES = 50
+# The samples count toward the size limit of a pack.
+_SAMPLE_VALUES_MAX = 5000
+
+
+@dataclass(frozen=True)
+class TrainingSet:
+    """Point-in-time features and labels, with one row per event."""
+
+    frame: pandas.DataFrame
+    features: list[str]
+    """The names of the feature columns, in the policy's order."""
+
+    @property
+    def X(self) -> pandas.DataFrame:
+        """The features as model inputs: strings as categories, and everything else as floats."""
+        features = self.frame[self.features]
+        return features.astype({name: _input_type(features[name]) for name in self.features})
+
+    @property
+    def y(self) -> pandas.Series[int]:
+        """1 for events that are labeled as fraud, and 0 for all others."""
+        return self.frame["is_fraud"].astype(int)
+
+
+def _input_type(column: pandas.Series[Any]) -> str:
+    from pandas.api.types import infer_dtype
+
+    kind = infer_dtype(column)
+    if kind.startswith(("datetime", "timedelta", "bytes")):
+        raise TypeError(f"feature {column.name} has type {kind}; convert it to a number in the policy")
+    return "category" if kind in ("string", "categorical") else "float64"
+
+
+def read_training_set(source: str | Path | BinaryIO) -> TrainingSet:
+    """Reads a Parquet file that `tollgate rules export` wrote."""
+    import pyarrow.parquet
+
+    with pyarrow.parquet.ParquetFile(source) as file:
+        metadata = file.metadata.metadata or {}
+        features = metadata.get(b"tollgate.features")
+        if features is None:
+            raise ValueError(f"{source} is not a training set; create one with `tollgate rules export`")
+        for message in json.loads(metadata.get(b"tollgate.warnings", "[]")):
+            warnings.warn(message, stacklevel=2)
+        return TrainingSet(file.read().to_pandas(integer_object_nulls=True), json.loads(features))
+
+
+def save_model(model: Any, path: str | Path, X: pandas.DataFrame) -> None:
+    """Saves a fitted binary classifier, regressor or isolation forest, with sample rows of `X`.
+
+    Tollgate scores the samples on deployment and rejects the model if its scores differ from the library's.
+    `path` must end in `.json` or `.ubj` for XGBoost, `.txt` for LightGBM, and `.onnx` for CatBoost and
+    scikit-learn. The model must have the scikit-learn interface.
+    """
+    path, library = Path(path), type(model).__module__.partition(".")[0]
+    suffixes = {"xgboost": [".json", ".ubj"], "lightgbm": [".txt"]}.get(library, [".onnx"])
+    if path.suffix not in suffixes:
+        raise ValueError(f"cannot save a {library} model as {path}; use {' or '.join(suffixes)}")
+    if not hasattr(model, "fit"):
+        raise TypeError(f"expected an estimator such as XGBClassifier, but got {type(model).__name__}")
+    samples = _samples(X)
+    scores = _scores(model, samples)
+    if library == "xgboost":
+        model.save_model(path)
+    elif library == "lightgbm":
+        model.booster_.save_model(path)
+    elif library == "catboost":
+        model.save_model(str(path), format="onnx")
+    else:
+        path.write_bytes(_onnx(model, samples))
+    samples.insert(len(samples.columns), "score", scores, allow_duplicates=True)
+    samples.to_csv(path.with_suffix(".samples.csv"), index=False)
+
+
+def _samples(X: pandas.DataFrame) -> pandas.DataFrame:
+    """Selects random rows, and rows with zeros and missing values, which libraries treat differently."""
+    X = X.reset_index(drop=True)
+    edge_cases = [row for mask in (X.isna(), X.isin([0])) for row in mask.idxmax()[mask.any()]]
+    rows = dict.fromkeys([*edge_cases, *X.sample(min(len(X), _RANDOM_SAMPLES), random_state=0).index])
+    return X.loc[list(rows)[: max(10, _SAMPLE_VALUES_MAX // len(X.columns))]]
+
+
+def _scores(model: Any, X: pandas.DataFrame) -> Any:
+    if not hasattr(model, "predict_proba"):
+        return getattr(model, "decision_function", model.predict)(X)
+    probabilities = model.predict_proba(X)
+    if probabilities.shape[1] != 2:
+        raise ValueError(f"the model has {probabilities.shape[1]} classes; train it with the labels 0 and 1")
+    return probabilities[:, 1]
+
+
+def _onnx(model: Any, X: pandas.DataFrame) -> bytes:
+    from skl2onnx import convert_sklearn
+    from skl2onnx.common.data_types import FloatTensorType, StringTensorType
+
+    # A ColumnTransformer selects columns by name, so it needs one input for each.
+    if any(hasattr(step, "transformers") for step in model.get_params().values()):
+        types = {"category": StringTensorType, "float64": FloatTensorType}
+        inputs = [(name, types[_input_type(X[name])]([None, 1])) for name in X.columns]
+    else:
+        inputs = [("X", FloatTensorType([None, len(X.columns)]))]
+    converted = convert_sklearn(model, "model", inputs, target_opset={"": 17, "ai.onnx.ml": 3})
+    return bytes(converted.SerializeToString())

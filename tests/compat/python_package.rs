@@ -1,0 +1,33 @@
+//! Installs the Python package from the repository, checks its types and runs its tests against a cluster.
+
+use super::tools;
+use crate::support::{Settings, cluster::Cluster, programs};
+use std::path::Path;
+
+const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
+
+#[test]
+fn installed_package_passes_its_tests() {
+    let (environment, site) = (tools::installed("pyarrow"), tempfile::tempdir().unwrap());
+    let mut pip = tools::venv_python(&tools::installed("pip"));
+    pip.args(["-m", "pip", "--python"]).arg(&environment);
+    pip.args(["install", "--no-deps", "--no-index", "--no-build-isolation", PACKAGE, "--target"]);
+    programs::run(pip.arg(site.path()));
+    assert!(site.path().join("tollgate/py.typed").exists());
+
+    let tests = Path::new(PACKAGE).join("tests");
+    let mut cluster = Cluster::start(&Settings { packs: vec![tests.join("shop")], ..Settings::default() });
+    let leader = cluster.leader();
+    cluster.nodes.rotate_left(leader);
+    let urls = Vec::from_iter(cluster.nodes.iter().map(|node| format!("http://{}", node.http)));
+    let mut python = tools::venv_python(&environment);
+    python.env("PYTHONPATH", site.path()).env("TOLLGATE_TEST_URLS", urls.join(" "));
+    python.env("TOLLGATE_TEST_LEADER", cluster.nodes[0].process_id().to_string());
+    programs::run(python.arg(tests.join("test_client.py")));
+}
+
+#[test]
+fn package_passes_strict_type_checks() {
+    let mut mypy = tools::venv_python(&tools::installed("pyarrow"));
+    programs::run(mypy.args(["-m", "mypy", "--cache-dir=/dev/null", "tollgate"]).current_dir(PACKAGE));
+}
