@@ -6,6 +6,7 @@
 mod avro;
 mod backup;
 mod cluster;
+mod column_types;
 mod command_line;
 mod custom_procedures;
 mod defects;

@@ -22,6 +22,7 @@ mod compat {
     mod packages;
     mod postgres;
     mod python_client;
+    mod python_package;
     mod shell;
     mod tls;
     mod tools;

@@ -8,12 +8,16 @@ mod erasure;
 mod explanation;
 mod histories;
 mod hostile;
+mod import;
+mod inputs;
 mod kafka;
 mod lifecycle;
 mod limits;
 mod messages;
+mod model_files;
 mod pull;
 mod times;
+mod training_sets;
 
 use crate::support::{
     Server,

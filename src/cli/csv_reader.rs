@@ -65,6 +65,15 @@ impl<R: BufRead> Records<R> {
         Ok(self.next_raw_record()?.map(Record::decode))
     }
 
+    /// Like [`Records::next_record`], but reuses the memory of `record`. Returns false at the end.
+    pub(super) fn read_into(&mut self, record: &mut Record) -> Result<bool, ReadError> {
+        let Some(next) = self.next_record()? else { return Ok(false) };
+        let mut spare = std::mem::replace(record, next).fields.into_byte_record();
+        spare.clear();
+        self.splitter.spare = Some(spare);
+        Ok(true)
+    }
+
     /// Like [`Records::next_record`], without UTF-8 validation.
     pub(super) fn next_raw_record(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
         while !self.ended {
@@ -124,6 +133,8 @@ struct Splitter {
     after_return: bool,
     field: Vec<u8>,
     fields: ByteRecord,
+    /// An empty record to reuse.
+    spare: Option<ByteRecord>,
     malformed: Option<(usize, String)>,
 }
 
@@ -139,18 +150,39 @@ impl Splitter {
             after_return: false,
             field: Vec::new(),
             fields: ByteRecord::new(),
+            spare: None,
             malformed: None,
         }
     }
 
     /// Returns the number of bytes consumed and the record they complete, if any.
     fn take_from(&mut self, bytes: &[u8]) -> Result<(usize, Option<Record<ByteRecord>>), ReadError> {
-        for (at, &byte) in bytes.iter().enumerate() {
+        let start = self.take_plain_fields(bytes);
+        for (at, &byte) in bytes.iter().enumerate().skip(start) {
             if self.take(byte)? {
                 return Ok((at + 1, Some(self.record())));
             }
         }
         Ok((bytes.len(), None))
+    }
+
+    /// Consumes the unquoted fields at the start of a record, except its last field, and returns their length
+    /// in bytes. This is much faster than the state machine. It reads too few bytes to exceed any limit.
+    fn take_plain_fields(&mut self, bytes: &[u8]) -> usize {
+        if self.state != State::FieldStart || !self.fields.is_empty() {
+            return 0;
+        }
+        let mut start = usize::from(self.after_return && bytes.first() == Some(&b'\n'));
+        for (at, &byte) in bytes.iter().enumerate().take(FIELDS_MAX).skip(start) {
+            if byte == self.separator {
+                self.fields.push_field(&bytes[start..at]);
+                start = at + 1;
+            } else if matches!(byte, b'"' | b'\n' | b'\r') {
+                break;
+            }
+        }
+        self.after_return &= start == 0;
+        start
     }
 
     /// Returns whether the byte ends a record.
@@ -248,7 +280,8 @@ impl Splitter {
 
     fn record(&mut self) -> Record<ByteRecord> {
         // Consecutive records usually have similar sizes.
-        let next = ByteRecord::with_capacity(self.fields.as_slice().len(), self.fields.len());
+        let similar = || ByteRecord::with_capacity(self.fields.as_slice().len(), self.fields.len());
+        let next = self.spare.take().unwrap_or_else(similar);
         let (fields, malformed) = (std::mem::replace(&mut self.fields, next), self.malformed.take());
         let line = std::mem::replace(&mut self.record_line, self.line);
         self.state = State::FieldStart;

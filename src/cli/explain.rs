@@ -94,6 +94,14 @@ fn text(explanation: &Json) -> String {
     if !missed.is_empty() {
         text.push_str(&format!("\ndid not match: {}\n", missed.join(", ")));
     }
+    if let Some(features) = explanation["features"].as_object() {
+        text.push_str("\nfeatures:\n");
+        for (name, value) in features {
+            let value = if value.is_null() { "missing".to_string() } else { value.to_string() };
+            text.push_str(&format!("  {} = {}\n", sanitized(name), sanitized(&value)));
+        }
+    }
+    text.extend(explanation["models"].as_array().into_iter().flatten().map(model));
     if let shadow @ Json::Object(_) = &explanation["shadow"] {
         text.push_str(&format!(
             "shadow ruleset {} decided {}\n",
@@ -110,6 +118,21 @@ fn text(explanation: &Json) -> String {
         text.push_str(&format!("\n{} decisions share this ID; select one with --number:\n", all.len()));
         let line = |(one, number)| format!("  {number}  {}  {}\n", field(one, "action"), context_line(one));
         text.extend(all.iter().zip(1..).map(line));
+    }
+    text
+}
+
+/// Formats a model's score and the inputs that contributed most to it.
+fn model(model: &Json) -> String {
+    let known =
+        |json: &Json, member: &str| if json[member] == "?" { "missing".into() } else { field(json, member) };
+    let mut text = format!("\nmodel {}: score {}\n", field(model, "name"), known(model, "score"));
+    if let Some(contributions) = model["contributions"].as_array().filter(|all| !all.is_empty()) {
+        text.push_str(&format!("  largest contributions ({}):\n", field(model, "method")));
+        text.extend(contributions.iter().map(|one| {
+            let effect = one["contribution"].as_f64().unwrap_or_default();
+            format!("    {effect:+.6}  {} is {}\n", field(one, "input"), known(one, "value"))
+        }));
     }
     text
 }

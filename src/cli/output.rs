@@ -168,9 +168,18 @@ pub(super) fn table_text(table: &ResultTable) -> String {
     let headings: Vec<String> = table.columns.iter().map(heading).collect();
     let mut grid = Grid::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     for row in &table.rows {
-        grid.row(row.iter().map(value_text).collect());
+        grid.row(row.iter().zip(&table.columns).map(|(value, (_, code))| cell_text(value, *code)).collect());
     }
     format!("{}({})\n", grid.render(), counted(table.rows.len(), "row"))
+}
+
+/// Formats a value of a result column with the given type code.
+pub(super) fn cell_text(value: &Value, type_code: i8) -> String {
+    boolean(value, type_code).map_or_else(|| value_text(value), |truth| truth.to_string())
+}
+
+fn boolean(value: &Value, type_code: i8) -> Option<bool> {
+    value.as_boolean(code::to_type(type_code)?)
 }
 
 pub(super) fn value_text(value: &Value) -> String {
@@ -190,7 +199,9 @@ pub(super) fn table_json(table: &ResultTable) -> Json {
     let columns =
         table.columns.iter().map(|(name, type_code)| json!({ "name": name, "type": code::name(*type_code) }));
     let rows = table.rows.iter().map(|row| {
-        let cells = table.columns.iter().zip(row).map(|((name, _), value)| (name.clone(), value_json(value)));
+        let cells = table.columns.iter().zip(row).map(|((name, type_code), value)| {
+            (name.clone(), boolean(value, *type_code).map_or_else(|| value_json(value), Json::Bool))
+        });
         Json::Object(cells.collect::<Map<_, _>>())
     });
     json!({ "columns": columns.collect::<Vec<_>>(), "rows": rows.collect::<Vec<_>>() })

@@ -10,6 +10,7 @@ use std::{
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
+        mpsc,
     },
 };
 use tollgate_schema::ddl;
@@ -56,19 +57,56 @@ impl<R: Read> Read for Counting<R> {
 
 const BUFFER_BYTES: usize = 256 << 10;
 
+/// A reader that runs another reader on its own thread, so that decompression overlaps with parsing.
+struct ReadAhead {
+    chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
+    current: io::Cursor<Vec<u8>>,
+}
+
+impl ReadAhead {
+    fn new(mut inner: impl Read + Send + 'static) -> io::Result<ReadAhead> {
+        let (sender, chunks) = mpsc::sync_channel(8);
+        std::thread::Builder::new().name("read-ahead".to_string()).spawn(move || {
+            loop {
+                let mut chunk = Vec::with_capacity(BUFFER_BYTES);
+                let read = inner.by_ref().take(BUFFER_BYTES as u64).read_to_end(&mut chunk);
+                // The bytes before an error are delivered too.
+                match (sender.send(Ok(chunk)), read) {
+                    (Ok(()), Ok(1..)) => {}
+                    (_, Err(error)) => return drop(sender.send(Err(error))),
+                    _ => return,
+                }
+            }
+        })?;
+        Ok(ReadAhead { chunks, current: io::Cursor::default() })
+    }
+}
+
+impl Read for ReadAhead {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        while self.current.fill_buf()?.is_empty()
+            && let Ok(chunk) = self.chunks.recv()
+        {
+            self.current = io::Cursor::new(chunk?);
+        }
+        self.current.read(out)
+    }
+}
+
 impl Source {
     pub(crate) fn open(path: &Path) -> Result<Source> {
         let read_bytes = Arc::new(AtomicU64::new(0));
         let counting = |inner| Counting { inner, read_bytes: read_bytes.clone() };
-        let (input, total_bytes): (Box<dyn Read>, _) = if path == Path::new("-") {
-            (Box::new(counting(Box::new(io::stdin()) as Box<dyn Read>)), None)
+        let (input, total_bytes): (Box<dyn Read + Send>, _) = if path == Path::new("-") {
+            (Box::new(counting(Box::new(io::stdin()) as Box<dyn Read + Send>)), None)
         } else {
             let file = File::open(path).with_context(|| format!("{} could not be opened", path.display()))?;
             let total = file.metadata().ok().map(|metadata| metadata.len());
-            (Box::new(counting(Box::new(file) as Box<dyn Read>)), total)
+            (Box::new(counting(Box::new(file) as Box<dyn Read + Send>)), total)
         };
         let compressed = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("gz"));
-        let input: Box<dyn Read> = if compressed { Box::new(MultiGzDecoder::new(input)) } else { input };
+        let input: Box<dyn Read> =
+            if compressed { Box::new(ReadAhead::new(MultiGzDecoder::new(input))?) } else { input };
         Ok(Source { reader: BufReader::with_capacity(BUFFER_BYTES, input), total_bytes, read_bytes })
     }
 

@@ -414,7 +414,8 @@ impl Threads {
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
         // Only internal calls run until the schemas have been applied.
-        let procedures = Arc::new(SharedRegistry::from(registry.without_tables()));
+        let procedures = registry.without_tables().with_models_of(partitions[0].store());
+        let procedures = Arc::new(SharedRegistry::from(procedures));
         let start_ms = directory.cluster_start_ms;
         let identity = NodeIdentity {
             member,

@@ -1,4 +1,4 @@
-//! Builds the book, and runs the README and the tutorial as a reader would.
+//! Builds the book, and runs the README and the tutorials as a reader would.
 //!
 //! In a `console` block, `$ ` starts a command and the following lines are its expected output, where `...`
 //! matches any text. A block introduced by "Create `PATH`:" or "Append to `PATH`:" is written to that file.
@@ -17,6 +17,7 @@ ip link set lo up
 tollgate() { "$TOLLGATE" "$@"; }
 cargo() { test "$1" = tollgate && "$TOLLGATE" "${@:2}"; }
 curl() { command curl --silent --show-error --noproxy '*' "$@"; }
+python() { "$PYTHON" "$@"; }
 wait_for_server() { curl --fail --retry 180 --retry-delay 1 --retry-all-errors 127.0.0.1:8080/api/v1/health; }
 "#;
 
@@ -69,6 +70,10 @@ fn run_page(page: &str, directory: &Path) {
     let mut shell = Command::new("unshare");
     // The PID namespace stops the server when the script exits.
     shell.args(["--map-root-user", "--net", "--pid", "--kill-child", "--mount-proc", "bash", "-ec", &script]);
+    let python = tools::venv_python(&tools::installed("pyarrow"));
+    shell.env("PYTHON", python.get_program()).env("OMP_NUM_THREADS", "1");
+    shell.envs(python.get_envs().map(|(name, value)| (name, value.unwrap_or_default())));
+    shell.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
     let output = programs::run(shell.env("TOLLGATE", env!("CARGO_BIN_EXE_tollgate")).current_dir(directory));
     for (Step { command, expected }, output) in steps.iter().zip(output.split(SEPARATOR)) {
         assert!(output_matches(output, expected), "$ {command}\nexpected:\n{expected}\nfound:{output}");
@@ -82,12 +87,22 @@ fn wildcards_match_in_order() {
     assert!(!output_matches("a b c d", "a c"));
 }
 
-#[test]
-fn readme_commands_print_the_documented_output() {
+/// Runs a page whose reader works in a clone of the repository.
+fn run_page_with_examples(page: &str) {
     let directory = tempfile::tempdir().unwrap();
     let examples = concat!(env!("CARGO_MANIFEST_DIR"), "/examples");
     programs::run(Command::new("cp").args(["-r", examples]).arg(directory.path()));
-    run_page("README.md", directory.path());
+    run_page(page, directory.path());
+}
+
+#[test]
+fn readme_commands_print_the_documented_output() {
+    run_page_with_examples("README.md");
+}
+
+#[test]
+fn own_data_guide_prints_the_documented_output() {
+    run_page_with_examples("docs/guides/own-data.md");
 }
 
 #[test]

@@ -32,6 +32,8 @@ function packConfig() {
   atEnd(() => fs.rmSync(directory, { recursive: true }));
   const packDirectory = path.join(directory, "wallet");
   fs.cpSync(path.join(__dirname, "../../procedures/packs/wallet"), packDirectory, { recursive: true });
+  // The checks deploy thresholds that the test cases do not expect.
+  fs.rmSync(path.join(packDirectory, "spends.test.toml"));
   const policy = path.join(packDirectory, "spends.toml");
   fs.writeFileSync(
     policy,

@@ -1,5 +1,6 @@
 """Validates openapi.json, and then validates real requests and responses against it."""
 
+import hashlib
 import json
 import os
 from pathlib import Path
@@ -86,6 +87,7 @@ send("post", LEDGER + "/{holder}/give", {"points": 5, "reason": "test"})
 send("post", LEDGER + "/{holder}/appeal", {"reason": "test"})
 send("post", POLICY + "/suppress", {"holder": "w", "lasts": "1d", "reason": "test"})
 send("post", POLICY + "/labels", {"labels": [["s0", "fraud"], ["unknown", "fraud"]]})
+send("post", POLICY + "/import", {"columns": ["wallet_id", "spend_id", "cents", "at"], "rows": [["w", "i", 1, None]]})
 send("get", POLICY + "/links", query={"entity": "wallet", "key": "w", "via": "device"})
 send("get", "streams/{name}", name="wallet_alerts")
 send("post", "roles/{name}", {"grants": ["SQLREAD"]}, name="readers")
@@ -102,15 +104,22 @@ send("delete", "users/{name}", name="bob")
 send("delete", "roles/{name}", name="readers")
 
 pulled = send("post", PACK + "/pull", {"bases": []})
-files = {name: text.replace("50000", "70000") for name, text in pulled["files"].items()}
+files = {name: text.replace("50000", "70000") for name, text in pulled["files"].items() if ".test." not in name}
 send("get", PACK + "/rulesets/{ruleset}", ruleset=pulled["ruleset"])
 for action in ["/check", "/diff", "/backtest", "/shadow", ""]:
     send("post", PACK + action, {"files": files})
 for action in ["/report", "/rollback"]:
     send("post", PACK + action, {})
+send("post", PACK + "/export", {"policy": "unknown"}, status=422)
 send("get", PACK + "/history")
 send("post", POLICY + "/run", policy="nightly")
 send("post", PACK + "/erase", {"entity": "wallet", "key": "w"})
+MODEL, sha256 = "model-files/{sha256}", hashlib.sha256(b"abc").hexdigest()
+send("post", MODEL, {"bytes": 3}, sha256=sha256)
+send("post", MODEL + "/{chunk}", {"data": "YWJj"}, sha256=sha256, chunk=0)
+send("get", MODEL + "/{chunk}", sha256=sha256, chunk=0)
+send("get", "model-files")
+send("delete", MODEL, sha256=sha256)
 send("post", "admin/snapshot")
 send("post", "admin/accept-clock")
 send("get", "cluster", status=409)

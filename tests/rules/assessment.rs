@@ -52,15 +52,21 @@ fn compare_in_process(seed: u64, requests: u32) {
         at_ms = random_time_after(at_ms, &mut below(&mut random));
         let request = random_request(USERS, &mut below(&mut random));
         parameters.clear();
-        json_event::read(request.body().as_bytes(), inputs, &policy.event.parameters, &mut parameters)
-            .unwrap_or_else(|error| panic!("{error}: {}", request.body()));
+        json_event::read(
+            request.body().as_bytes(),
+            inputs,
+            policy.event.fields(),
+            policy.event.unknown_fields,
+            &mut parameters,
+        )
+        .unwrap_or_else(|error| panic!("{error}: {}", request.body()));
         let values = ParamReader::new(&parameters).expect("a parameter set");
         let values: Vec<_> =
             values.map(|value| value.expect("a parameter").to_value().expect("a value")).collect();
         database.now_us = at_ms * 1000;
         let response = database.call(&policy.trigger.procedure, values).expect("a decision");
         json.clear();
-        json_response::write_json(&policy.outputs, &response.tables[0].rows[0], 0.0, &mut json);
+        json_response::write_json(&policy, &response.tables[0].rows[0], 0.0, &mut json);
         let response = serde_json::from_slice(&json).expect("valid JSON");
         let published = published_assessment(&request, &mut counters, at_ms);
         compare(&response, &published)

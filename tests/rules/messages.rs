@@ -41,7 +41,7 @@ fn post(server: &Server, path: &str, media_type: &str, body: &str, status: u16) 
 }
 
 /// Produces `values` to `topic`, with the card number also in each record's key and in a header.
-fn produce(server: &Server, topic: &str, values: &[String]) {
+pub(super) fn produce(server: &Server, topic: &str, values: &[String]) {
     let producer = ClientConfig::new().set("bootstrap.servers", server.kafka.to_string()).create();
     let producer: BaseProducer = producer.expect("a producer");
     for value in values {
@@ -115,7 +115,8 @@ fn transfers_are_evaluated_in_order_and_once() {
     let transfers = fixture("pacs.008.001.08.xml");
     send(&transfers.replace(">4000<", ">0<"), 422);
     assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 0, "an invalid message has no decisions");
-    let statuses = |xml: String| xml.split_once("</GrpHdr>").expect("a report").1.to_string();
+    // Skip the decision IDs, which depend on the token key.
+    let statuses = |xml: String| String::from_iter(xml.split("<StsId>").skip(1).map(|status| &status[32..]));
     assert_eq!(statuses(send(&transfers, 200)), statuses(fixture("pacs.008.001.08.answer.xml")));
     produce(&server, "transfer_messages", &[transfers, fixture("pain.001.001.09.xml")]);
     assert_eq!(stream::rows(&server, "TRANSFER_DECISIONS").len(), 4);

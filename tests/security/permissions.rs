@@ -70,12 +70,17 @@ const TABLE: &[(&str, &str, &str)] = &[
     ("http", "GET /api/v1/casework", "decisions review rules"),
     ("http", "GET /api/v1/admin/backup", "monitor operate"),
     ("http", "GET /api/v1/packs", "decisions review rules"),
+    ("http", "GET /api/v1/model-files", "decisions review rules"),
+    ("http", "POST /api/v1/model-files/0/0", "rules"),
+    ("http", "DELETE /api/v1/model-files/0", ""),
     ("http", "POST /api/v1/packs/bonus", "rules"),
     ("http", "POST /api/v1/packs/bonus/check", "rules"),
+    ("http", "POST /api/v1/packs/bonus/export", "rules"),
     ("http", "POST /api/v1/packs/bonus/rollback", "rules"),
     ("http", "POST /api/v1/packs/bonus/erase", ""),
     ("http", "GET /api/v1/packs/bonus/policies/claims/reviews", "review"),
     ("http", "POST /api/v1/packs/bonus/policies/claims/labels", "review"),
+    ("http", "POST /api/v1/packs/bonus/policies/claims/import", "rules"),
     ("http", "POST /api/v1/packs/bonus/ledgers/points/7/give", "review"),
     ("http", "GET /api/v1/lists", "review"),
     ("http", "POST /api/v1/lists/blocked", "review"),
@@ -393,4 +398,30 @@ fn only_listed_system_procedures_are_callable() {
             "@StreamRead ADMIN"
         ]
     );
+}
+
+#[test]
+fn dry_run_requires_its_own_grant_and_personal_for_personal_features() {
+    let server = Server::with(&secured());
+    let schema = "CREATE TABLE pays (who BIGINT NOT NULL, age BIGINT PERSONAL, at TIMESTAMP NOT NULL);
+        PARTITION TABLE pays ON COLUMN who;";
+    let policy = "policy = 'Pay'\nevent = { table = 'pays', time = 'at' }\notherwise = { action = 'PASS' }
+        http = { path = '/pay', answer = { ok = 'adult' } }\nfeatures = { adult = 'age >= 18' }";
+    administer(
+        &server,
+        "POST",
+        "/api/v1/packs/shop",
+        &json!({ "files": { "schema.sql": schema, "pay.toml": policy } }),
+    );
+    for (name, grants, expected) in [
+        ("shop", ["call:Pay", "PERSONAL"], "ALLPROC or call:Pay.dry_run"),
+        ("tester", ["call:Pay.dry_run", "MONITOR"], "features derive from personal columns"),
+        ("author", ["call:Pay.dry_run", "PERSONAL"], r#"{"ok":true,"features":{"adult":true},"models":{}}"#),
+    ] {
+        administer(&server, "POST", &format!("/api/v1/roles/{name}"), &json!({ "grants": grants }));
+        add_user(&server, name, &[name]);
+        let response =
+            server.request(&user(name), "POST", "/pay?dry_run=true", r#"{"who":1,"age":30}"#).unwrap();
+        assert!(response.body.contains(expected), "{}", response.body);
+    }
 }

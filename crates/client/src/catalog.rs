@@ -141,7 +141,11 @@ fn type_of(columns: &ResultTable, row: &[Value]) -> Result<Type> {
     let max = size.and_then(|size| u32::try_from(size).ok());
     let octets = columns.integer(row, "CHAR_OCTET_LENGTH");
     let name = columns.text(row, "TYPE_NAME").context("catalog row has no TYPE_NAME")?;
+    let jdbc_code = columns.integer(row, "DATA_TYPE");
     Ok(match (name, max) {
+        // These are `java.sql.Types.BOOLEAN` and `OTHER`.
+        ("TINYINT", _) if jdbc_code == Some(16) => Type::Boolean,
+        ("VARCHAR", _) if jdbc_code == Some(1111) => Type::Uuid,
         ("TINYINT", _) => Type::TinyInt,
         ("SMALLINT", _) => Type::SmallInt,
         ("INTEGER", _) => Type::Integer,

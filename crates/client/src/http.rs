@@ -65,7 +65,17 @@ fn check_access(server: &ServerAddress, response: HttpResponse) -> Result<HttpRe
 /// Sends `POST` with the credentials from the environment and streams the response body, which may have any
 /// length. A status other than 200 or 202 is returned as an error.
 pub fn post(server: &ServerAddress, path: &str, json: &[u8]) -> Result<impl Read + use<>, ClientError> {
-    let client = HttpClient::new(server, &Credentials::from_env()?)?;
+    post_with_timeout(server, path, json, READ_TIMEOUT)
+}
+
+/// Like [`post`], with a timeout for the response headers and for each read of the body.
+pub fn post_with_timeout(
+    server: &ServerAddress,
+    path: &str,
+    json: &[u8],
+    timeout: Duration,
+) -> Result<impl Read + use<>, ClientError> {
+    let client = HttpClient::with_timeout(server, &Credentials::from_env()?, timeout)?;
     let response = client.send("POST", path, json)?;
     let status = response.status();
     if matches!(status.as_u16(), 200 | 202) {

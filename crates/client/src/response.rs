@@ -2,7 +2,11 @@
 
 use crate::error::Malformed;
 use tollgate_schema::{
-    codec::{TableReader, response::Response, status::Status},
+    codec::{
+        TableReader, code,
+        response::{BOOLEAN_COLUMNS, Response},
+        status::Status,
+    },
     value::Value,
 };
 
@@ -27,10 +31,21 @@ impl CallResponse {
     /// Decodes a response and its tables into owned values.
     pub fn decode(response: &Response<'_>) -> Result<CallResponse, Malformed> {
         let tables = response.tables.iter().map(|table| ResultTable::decode(&table?));
+        let mut tables: Vec<ResultTable> = tables.collect::<Result<_, Malformed>>()?;
+        let booleans = response.app_status_text.and_then(|text| text.strip_prefix(BOOLEAN_COLUMNS));
+        for (table, column) in
+            booleans.unwrap_or_default().split(' ').filter_map(|entry| entry.split_once('.'))
+        {
+            if let (Ok(table), Ok(column)) = (table.parse::<usize>(), column.parse::<usize>())
+                && let Some((_, type_code)) = tables.get_mut(table).and_then(|it| it.columns.get_mut(column))
+            {
+                *type_code = code::BOOLEAN;
+            }
+        }
         Ok(CallResponse {
             status: response.status,
             status_text: response.status_text.unwrap_or_default().to_string(),
-            tables: tables.collect::<Result<_, Malformed>>()?,
+            tables,
         })
     }
 

@@ -113,7 +113,7 @@ pub fn secret() -> [u8; 32] {
 }
 
 /// Returns the CPU time of the calling thread.
-pub(crate) fn thread_time() -> Duration {
+pub fn thread_time() -> Duration {
     read(libc::CLOCK_THREAD_CPUTIME_ID)
 }
 

@@ -24,8 +24,10 @@ fn every_crate_has_the_workspace_license() {
 const CORE: &[&str] = &[
     "cluster/src/consensus/",
     "cluster/src/replica/",
+    "crates/analysis/src/",
     "crates/cel/src/",
     "crates/engine/src/",
+    "crates/models/src/",
     "crates/node/src/security/backlog.rs",
     "crates/node/src/security/verifier.rs",
     "crates/protocol/src/kafka/groups/",

@@ -2,9 +2,12 @@
 //! written to a rejects file with their line number and error, and the load continues.
 
 mod columns;
+mod data_file;
 mod parquet;
-mod progress;
-mod rejects;
+pub(super) mod progress;
+pub(super) mod rejects;
+
+pub(super) use data_file::DataFile;
 
 use super::{
     csv_reader::{ReadError, Records},

@@ -10,12 +10,12 @@ use std::{
 };
 
 /// A writer for the rejects file that also counts failures by reason.
-pub(super) struct Rejects {
+pub(in crate::cli) struct Rejects {
     path: PathBuf,
     writer: Option<csv::Writer<File>>,
     /// The first error from writing the file.
     write_error: Option<anyhow::Error>,
-    pub(super) count: u64,
+    pub(in crate::cli) count: u64,
     reasons: Vec<Reason>,
 }
 
@@ -31,23 +31,23 @@ struct Reason {
 const REASONS_MAX: usize = 10;
 
 /// Returns the default rejects path: the input's file name plus `.rejects.csv`, in the current directory.
-pub(super) fn default_path(file: &Path) -> PathBuf {
+pub(in crate::cli) fn default_path(file: &Path) -> PathBuf {
     let name =
         file.file_name().filter(|name| *name != "-").map_or("stdin".into(), |name| name.to_string_lossy());
     PathBuf::from(format!("{name}.rejects.csv"))
 }
 
 impl Rejects {
-    pub(super) fn new(path: PathBuf) -> Rejects {
+    pub(in crate::cli) fn new(path: PathBuf) -> Rejects {
         Rejects { path, writer: None, write_error: None, count: 0, reasons: Vec::new() }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(in crate::cli) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns one summary line per distinct reason, in file order.
-    pub(super) fn reasons(&self) -> Vec<String> {
+    pub(in crate::cli) fn reasons(&self) -> Vec<String> {
         let mut reasons: Vec<&Reason> = self.reasons.iter().collect();
         reasons.sort_by_key(|reason| reason.line);
         let text = |reason: &Reason| match reason.count {
@@ -60,7 +60,7 @@ impl Rejects {
         reasons.into_iter().map(text).chain(others).collect()
     }
 
-    pub(super) fn add(&mut self, line: u64, reason: &str, record: &StringRecord) {
+    pub(in crate::cli) fn add(&mut self, line: u64, reason: &str, record: &StringRecord) {
         self.count += 1;
         if let Some(known) = self.reasons.iter_mut().find(|known| known.text == reason) {
             known.count += 1;
@@ -90,7 +90,7 @@ impl Rejects {
     }
 
     /// Flushes the file. Fails if any rejected row could not be written.
-    pub(super) fn finish(&mut self) -> Result<()> {
+    pub(in crate::cli) fn finish(&mut self) -> Result<()> {
         if let Some(error) = self.write_error.take() {
             return Err(error);
         }

@@ -9,9 +9,10 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use serde_json::Value as Json;
 use std::{
-    io::{BufRead, BufReader},
+    io::{BufRead, BufReader, Read},
     process::ExitCode,
     str::FromStr,
+    time::Duration,
 };
 use tollgate_client::http;
 
@@ -79,6 +80,11 @@ pub(super) fn escape(text: &str) -> String {
 }
 
 impl Api {
+    /// Returns a client that reuses its connection.
+    pub(super) fn client(&self) -> Result<http::HttpClient> {
+        Ok(http::HttpClient::new(self.url.address()?, &tollgate_client::Credentials::from_env()?)?)
+    }
+
     pub(in crate::cli) fn get(&self, path: &str) -> Result<Json> {
         parse_response(&http::get(self.url.address()?, path)?)
     }
@@ -100,6 +106,12 @@ impl Api {
             bar.set_position(done);
         }
         bail!("the server's response is truncated")
+    }
+
+    /// Sends a POST request and returns the response body, which the server may take long to produce.
+    pub(super) fn download(&self, path: &str, body: &Json) -> Result<impl Read + use<>> {
+        let timeout = Duration::from_secs(3600);
+        Ok(http::post_with_timeout(self.url.address()?, path, &serde_json::to_vec(body)?, timeout)?)
     }
 
     pub(in crate::cli) fn print(
@@ -144,7 +156,7 @@ pub(in crate::cli) fn items(json: &Json) -> &[Json] {
 }
 
 /// Returns the heading for a `table` column, which defaults to its field name.
-fn heading(column: &str) -> String {
+pub(super) fn heading(column: &str) -> String {
     let name = match column {
         "at" => "time",
         "until" => "expires",
@@ -154,6 +166,9 @@ fn heading(column: &str) -> String {
         ">worth" => ">current value",
         ">money" => ">amount",
         ">fraud_money" => ">fraud amount",
+        ">missed_money" => ">missed amount",
+        ">genuine_money" => ">genuine amount",
+        ">flagged_per_day" => ">reviews/day",
         ">frauds_alone" => ">unique catches",
         _ => column.rsplit('/').next().unwrap_or(column),
     };

@@ -2,10 +2,10 @@
 
 use super::{
     api::{Api, Attribution, cell, items, path, table},
-    pull, reports,
+    models, pull, replay, reports,
 };
 use crate::cli::{options, time};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{
@@ -22,15 +22,14 @@ pub(super) enum Change {
     /// Compare a local pack with the deployed version
     Diff(LocalPack),
     /// Evaluate a local pack against past events and show which decisions would change
-    Backtest {
-        #[command(flatten)]
-        local: LocalPack,
-        #[command(flatten)]
-        period: Period,
-        /// Include demoted rules, as `deploy --reinstate` would
-        #[arg(long)]
-        reinstate: bool,
-    },
+    ///
+    /// Uses a server's history, or with `--events` runs on files without a server. Exits with code 1 if any
+    /// row of a file is rejected.
+    Backtest(replay::Backtest),
+    /// Write the features and labels of past events to a Parquet file, to train a model
+    ///
+    /// Takes its events like `backtest`. Without `--events`, DIR can be just the name of a deployed pack.
+    Export(replay::Export),
     /// Check that past decisions are reproducible
     ///
     /// Re-evaluates each event with the rules that were active at the time. Exits with code 1 if a decision
@@ -51,7 +50,7 @@ pub(super) enum Change {
         #[command(flatten)]
         attribution: Attribution,
     },
-    /// Deploy a pack to a running server, replacing any pack with the same name
+    /// Test a pack and deploy it to a running server, replacing any pack with the same name
     Deploy(Deploy),
     /// Update a local pack from the deployed version, preserving local edits
     Pull(pull::Pull),
@@ -73,6 +72,8 @@ pub(super) enum Change {
         pack: Pack,
         #[command(flatten)]
         period: Period,
+        #[command(flatten)]
+        options: reports::ReportOptions,
     },
 }
 
@@ -80,9 +81,9 @@ pub(super) enum Change {
 pub(super) struct LocalPack {
     /// Pack directory
     #[arg(value_name = "DIR", value_parser = options::path())]
-    directory: PathBuf,
+    pub(super) directory: PathBuf,
     #[command(flatten)]
-    api: Api,
+    pub(super) api: Api,
 }
 
 #[derive(Args)]
@@ -97,10 +98,10 @@ pub(super) struct Pack {
 pub(super) struct Period {
     /// Include only events at or after this time, such as `30d ago` or `2026-11-01T00:00:00Z`
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    since: Option<String>,
+    since: Option<i64>,
     /// Include only events before this time, for example to exclude events that are not labeled yet
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    until: Option<String>,
+    until: Option<i64>,
 }
 
 #[derive(Args)]
@@ -114,6 +115,9 @@ pub(super) struct Deploy {
     /// Overwrite changes made on the server since this directory was last deployed or pulled
     #[arg(long)]
     force: bool,
+    /// Deploy without running the pack's test cases; the deployment history records this
+    #[arg(long)]
+    skip_tests: bool,
     /// Reactivate rules that a guard has demoted
     #[arg(long)]
     reinstate: bool,
@@ -121,20 +125,30 @@ pub(super) struct Deploy {
     attribution: Attribution,
 }
 
-fn parse_timestamp(text: &str) -> Result<String, String> {
-    time::parse(text, clock::wall_us()).map(iso)
+fn parse_timestamp(text: &str) -> Result<i64, String> {
+    // A date means midnight UTC, like the days of a report.
+    time::parse(text, clock::wall_us())
+        .or_else(|error| time::parse(&format!("{text}T00:00Z"), 0).or(Err(error)))
 }
 
 impl Period {
-    fn body(&self) -> Json {
-        json!({ "since": self.since, "until": self.until })
+    pub(super) fn range(&self) -> tollgate_analysis::Period {
+        self.since.unwrap_or(i64::MIN)..self.until.unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn body(&self) -> Json {
+        json!({ "since": self.since.map(iso), "until": self.until.map(iso) })
     }
 }
 
 impl LocalPack {
     /// Adds the pack's files to `body` and posts it to one of the pack's endpoints.
-    fn post(&self, endpoint: &[&str], mut body: Json) -> Result<Json> {
+    pub(super) fn post(&self, endpoint: &[&str], mut body: Json) -> Result<Json> {
         let pack = packs::read(&self.directory)?;
+        // A diff compares only the hashes of models.
+        if endpoint != ["diff"] {
+            models::upload(&self.api, &pack)?;
+        }
         body["files"] = json!(pack.files.into_iter().collect::<BTreeMap<_, _>>());
         self.api.post(&path(&[&["packs", &pack.name], endpoint].concat()), &body)
     }
@@ -154,11 +168,8 @@ impl Change {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
             Change::Diff(local) => local.api.print(&local.post(&["diff"], json!({}))?, differences),
-            Change::Backtest { local, period, reinstate } => {
-                let mut body = period.body();
-                body["reinstate"] = json!(reinstate);
-                local.api.print(&local.post(&["backtest"], body)?, reports::backtest)
-            }
+            Change::Backtest(backtest) => backtest.run(),
+            Change::Export(export) => export.run(),
             Change::Verify { pack, period } => {
                 let result = pack.api.post(&pack.path("backtest"), &period.body())?;
                 pack.api.print(&result, reports::verification)?;
@@ -194,8 +205,12 @@ impl Change {
                     &["at", "kind", "ruleset", "author", "terms/command", "note"],
                 ) + &guards(response)
             }),
-            Change::Report { pack, period } => {
-                pack.api.print(&pack.api.post(&pack.path("report"), &period.body())?, reports::report)
+            Change::Report { pack, period, options } => {
+                let mut body = period.body();
+                options.add_to(&mut body);
+                let result = pack.api.post(&pack.path("report"), &body)?;
+                options.write_html("Report", &result)?;
+                pack.api.print(&result, reports::report)
             }
         }
     }
@@ -207,11 +222,12 @@ impl Deploy {
         body["reinstate"] = json!(self.reinstate);
         body["bases"] = json!(pull::bases(&self.local.directory)?);
         body["force"] = json!(self.force);
+        if self.skip_tests {
+            body["skip_tests"] = json!(true);
+        }
         if let Some(lasts) = self.guard {
-            let result = self.local.post(&["backtest"], json!({ "reinstate": self.reinstate }))?;
-            let has_history =
-                items(&result["policies"]).iter().any(|policy| policy["after"]["decisions"] != 0);
-            ensure!(has_history, "--guard requires past decisions as a baseline, but there are none");
+            let result = self.local.post(&["backtest"], json!({ "reinstate": self.reinstate }));
+            let result = result.context("--guard requires a backtest of past decisions as a baseline")?;
             ensure!(
                 result["guards"] != json!({}),
                 "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"

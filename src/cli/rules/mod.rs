@@ -5,8 +5,14 @@ pub(super) mod api;
 mod casework;
 mod changes;
 mod csv_file;
+mod event_file;
+mod html_report;
+mod import;
+mod models;
 mod pull;
+mod replay;
 mod reports;
+mod scaffold;
 mod uploads;
 
 use super::{
@@ -34,12 +40,21 @@ pub(super) struct Rules {
 
 #[derive(Subcommand)]
 enum Command {
+    /// Create a pack with a schema, starter rules and tests from a file of past events
+    ///
+    /// Infers the column types from the whole file. Options that you omit are guessed, and the guesses are
+    /// printed.
+    New(scaffold::Scaffold),
     /// Validate packs and estimate the cost of each rule, without a server
     Check(LocalPacks),
     /// Run the test cases in the packs' `*.test.toml` files, without a server
     Test(LocalPacks),
     #[command(flatten)]
     Change(changes::Change),
+    /// List, upload or remove the model files on a server
+    Models(models::Models),
+    /// Store past events and their labels on a server, without deciding them
+    Import(import::Import),
     #[command(flatten)]
     Upload(uploads::Upload),
     #[command(flatten)]
@@ -67,9 +82,12 @@ impl LocalPacks {
 impl Rules {
     pub(super) fn run(self, program: Program) -> Result<ExitCode> {
         match self.command {
+            Command::New(scaffold) => scaffold.run(),
             Command::Check(packs) => check_together(&packs.registry(program)?, &packs.directories),
             Command::Test(packs) => test(&packs.registry(program)?, &packs.directories),
             Command::Change(change) => change.run(),
+            Command::Models(models) => models.run(),
+            Command::Import(import) => import.run(),
             Command::Upload(upload) => upload.run(),
             Command::Casework(casework) => casework.run(),
         }

@@ -1,6 +1,9 @@
 //! `tollgate rules pull`, and the file in which a pack directory records the versions it is based on.
 
-use super::api::{Api, cell, items, path};
+use super::{
+    api::{Api, cell, items, path},
+    models,
+};
 use crate::cli::options;
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
@@ -13,13 +16,30 @@ use std::{
     process::ExitCode,
 };
 use tollgate_config::{limits, packs};
-use tollgate_rules::model::Ruleset;
+use tollgate_rules::{model::Ruleset, model_store};
 use tollgate_schema::catalog::PackDef;
 
 const BASE_FILE: &str = ".tollgate-base";
 const BASE_HEADER: &str = "# Rulesets that this pack was deployed as or pulled from, oldest first.";
 
-type Contents = BTreeMap<String, Vec<u8>>;
+type Contents = BTreeMap<String, Content>;
+
+/// A file of a deployed pack.
+struct Content {
+    hash: String,
+    /// `None` for a model that must be downloaded.
+    bytes: Option<Vec<u8>>,
+}
+
+impl Content {
+    fn decode(name: &str, text: &str) -> Result<Content> {
+        if let Some(hash) = model_store::referenced_hash(text) {
+            return Ok(Content { hash: hash.to_string(), bytes: None });
+        }
+        let bytes = model_store::file_bytes(name, text).map_err(|error| anyhow!("{name}: {error}"))?;
+        Ok(Content { hash: model_store::hash(&bytes), bytes: Some(bytes) })
+    }
+}
 
 fn read_if_exists(file: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(file) {
@@ -95,10 +115,7 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
         if is_safe_name
             && (models.contains(name) || packs::EXTENSIONS.iter().any(|extension| name.ends_with(extension)))
         {
-            contents.insert(
-                name.clone(),
-                tollgate_cel::models::file_bytes(name, text).map_err(|error| anyhow!("{name}: {error}"))?,
-            );
+            contents.insert(name.clone(), Content::decode(name, text)?);
         } else {
             skipped.push(name.clone());
         }
@@ -128,16 +145,17 @@ impl Pull {
     fn update(&self, base: &Contents, remote: &Contents) -> Result<Vec<String>> {
         let (mut outdated, mut conflicts, mut report) = (Vec::new(), Vec::new(), Vec::new());
         for name in base.keys().chain(remote.keys()).map(String::as_str).collect::<BTreeSet<_>>() {
-            let local = read_if_exists(&self.directory.join(name))?;
-            if local.as_ref() == remote.get(name) {
+            let local = read_if_exists(&self.directory.join(name))?.map(|bytes| model_store::hash(&bytes));
+            let [base, remote] = [base, remote].map(|files| files.get(name).map(|content| &content.hash));
+            if local.as_ref() == remote {
                 continue;
             }
-            if base.get(name) == remote.get(name) {
+            if base == remote {
                 report.push(format!("preserved your changes to {name}"));
                 continue;
             }
             outdated.push(name);
-            if local.is_some() && local.as_ref() != base.get(name) {
+            if local.is_some() && local.as_ref() != base {
                 conflicts.push(name);
             }
         }
@@ -148,6 +166,12 @@ impl Pull {
              FILE.orig",
             conflicts.join(", ")
         );
+        // Download first, so that a failure leaves the directory unchanged.
+        let fetch = |name, Content { hash, bytes }: &Content| {
+            bytes.clone().map_or_else(|| models::download(&self.api, name, hash), Ok)
+        };
+        let updates = outdated.iter().map(|&name| remote.get(name).map(|it| fetch(name, it)).transpose());
+        let updates = updates.collect::<Result<Vec<_>>>()?;
         fs::create_dir_all(&self.directory)
             .with_context(|| format!("cannot create {}", self.directory.display()))?;
         for name in conflicts {
@@ -159,9 +183,9 @@ impl Pull {
                 .with_context(|| format!("cannot write {backup}"))?;
             report.push(format!("saved your version of {name} as {backup}"));
         }
-        for name in outdated {
-            if let Some(bytes) = remote.get(name) {
-                replace(&self.directory, name, bytes)?;
+        for (name, update) in outdated.into_iter().zip(updates) {
+            if let Some(bytes) = update {
+                replace(&self.directory, name, &bytes)?;
                 report.push(format!("updated {name}"));
             } else {
                 fs::remove_file(self.directory.join(name))
@@ -186,6 +210,6 @@ mod tests {
         let (contents, skipped) =
             decode(files.map(|(name, text)| (name.into(), text.into())).collect()).unwrap();
         assert_eq!(skipped, hostile);
-        assert_eq!(contents["a.onnx"], [0xFF, 0]);
+        assert_eq!(contents["a.onnx"].bytes, Some(vec![0xFF, 0]));
     }
 }

@@ -7,11 +7,13 @@ use super::{
     csv_file::{Columns, send_in_batches},
 };
 use crate::cli::{options, time};
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+use tollgate_analysis::times::parse_time;
 use tollgate_rules::model::iso;
+use tollgate_schema::timestamp;
 use tollgate_sys::clock;
 
 /// Maximum number of unknown IDs in the text output.
@@ -42,6 +44,15 @@ pub(super) struct Label {
     /// Name of the CSV column that contains the labels
     #[arg(long = "label-column", alias = "labels", value_name = "NAME", group = "source", requires = "ids")]
     labels: Option<String>,
+    /// Name of the CSV column that contains the time at which each label became known
+    #[arg(long, value_name = "NAME", requires = "ids", conflicts_with = "label_delay")]
+    label_time: Option<String>,
+    /// Time from each event until its label became known, such as 7d
+    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    label_delay: Option<Duration>,
+    /// Name of the CSV column that contains the key of the first entity, if customers can share an event ID
+    #[arg(long, value_name = "NAME", requires = "ids")]
+    key_column: Option<String>,
     /// Event column to set instead of `label`; it must be one of the `later` columns
     #[arg(long)]
     column: Option<String>,
@@ -83,6 +94,21 @@ impl Upload {
 }
 
 impl Label {
+    /// Converts the selected fields of a line to an element of the request's `labels`.
+    fn entry(&self, line: &[String]) -> Result<Json> {
+        let (id, mut fields) = (&line[0], line[1..].iter());
+        let label = self.label.as_ref().or_else(|| fields.next()).filter(|label| !label.is_empty());
+        let [time, key] =
+            [&self.label_time, &self.key_column].map(|name| name.as_ref().and_then(|_| fields.next()));
+        let known_at = time.filter(|_| label.is_some()).map(|text| {
+            let known_at = parse_time(text).map(|known_us| timestamp::Display(known_us).to_string());
+            known_at.with_context(|| {
+                format!("invalid label time {text:?} for {id}; use the format 2026-03-02 10:00:00")
+            })
+        });
+        Ok(json!([id, label, known_at.transpose()?, key]))
+    }
+
     fn run(self) -> Result<ExitCode> {
         let (Policy { policy, api }, mut labeled, mut unknown) = (&self.policy, 0, Vec::new());
         ensure!(
@@ -90,18 +116,23 @@ impl Label {
             "--id-column and --label-column name the same column"
         );
         let columns = match (&self.ids, &self.label) {
-            (Some(_), _) => Columns::Headings(self.ids.iter().chain(&self.labels).cloned().collect()),
+            (Some(_), _) => Columns::Headings(
+                [&self.ids, &self.labels, &self.label_time, &self.key_column]
+                    .into_iter()
+                    .flatten()
+                    .cloned()
+                    .collect(),
+            ),
             (None, Some(_)) => Columns::First,
             (None, None) => Columns::IdAndLabel,
         };
         let (mut warnings, mut ambiguous) = (BTreeSet::new(), 0);
         send_in_batches(&self.file, &columns, |lines| {
-            let labels = lines.iter().map(|line| {
-                json!([line[0], self.label.as_ref().or(line.get(1)).filter(|label| !label.is_empty())])
-            });
+            let labels: Json = lines.iter().map(|line| self.entry(line)).collect::<Result<_>>()?;
+            let delay = self.label_delay.map(|delay| format!("{}s", delay.as_secs()));
             let response = api.post(
                 &policy.policy_path("labels"),
-                &json!({ "column": self.column, "labels": labels.collect::<Json>() }),
+                &json!({ "column": self.column, "labels": labels, "delay": delay }),
             )?;
             labeled += response["labelled"].as_u64().unwrap_or(0);
             unknown.extend_from_slice(items(&response["unknown"]));

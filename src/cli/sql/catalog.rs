@@ -140,7 +140,7 @@ fn columns(table: &TableDef) -> ResultTable {
         let default = match &column.default {
             _ if column.default_now => "NOW".to_string(),
             Value::Null => String::new(),
-            value => value.to_string(),
+            value => value.to_text(column.column_type),
         };
         let remarks = [(!column.nullable, "NOT NULL"), (column.personal, "PERSONAL")];
         let remarks: Vec<&str> =

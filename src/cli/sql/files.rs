@@ -1,6 +1,6 @@
 //! Writes query results as CSV or Parquet files that `tollgate load` can read.
 
-use super::super::output::{OutputError, grouped, print_line, sanitized, value_text};
+use super::super::output::{OutputError, cell_text, grouped, print_line, sanitized};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
@@ -15,8 +15,10 @@ fn csv(table: &ResultTable) -> Result<Vec<u8>> {
     let mut writer = csv::Writer::from_writer(Vec::new());
     writer.write_record(table.columns.iter().map(|(name, _)| name))?;
     for row in &table.rows {
-        let text = |value: &Value| if *value == Value::Null { String::new() } else { value_text(value) };
-        writer.write_record(row.iter().map(text))?;
+        writer.write_record(row.iter().zip(&table.columns).map(|(value, (_, type_code))| match value {
+            Value::Null => String::new(),
+            _ => cell_text(value, *type_code),
+        }))?;
     }
     Ok(writer.into_inner()?)
 }

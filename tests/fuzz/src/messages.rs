@@ -5,7 +5,7 @@ use crate::{Decoder, outcome_of};
 use std::{error::Error, sync::LazyLock};
 use tollgate_rules::{
     Policy,
-    formats::tokens::{self, TokenKey},
+    formats::{prepare, tokens::TokenKey},
     runtime::decide,
 };
 use tollgate_schema::catalog::PackDef;
@@ -17,7 +17,12 @@ macro_rules! text_of {
 }
 
 fn policy(text: &str) -> Policy {
-    let files = [("policy.toml", text), ("schema.sql", text_of!("procedures/packs/bank/schema.sql"))];
+    let files = [
+        ("card_currencies.csv", text_of!("procedures/packs/bank/card_currencies.csv")),
+        ("policy.toml", text),
+        ("rates.csv", text_of!("procedures/packs/bank/rates.csv")),
+        ("schema.sql", text_of!("procedures/packs/bank/schema.sql")),
+    ];
     let files = files.map(|(name, text)| (name.to_string(), text.to_string())).into();
     let pack = PackDef { name: "bank".to_string(), files };
     let registry = tollgate_registry::Registry::new().pack(&pack).expect("valid pack");
@@ -27,12 +32,12 @@ fn policy(text: &str) -> Policy {
 fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
     let (endpoint, key) =
         (policy.trigger.http.as_ref().expect("the policy has an HTTP endpoint"), TokenKey::new(&[1; 32])?);
-    let message = endpoint.format.read(bytes, &endpoint.inputs, &policy.event.parameters)?;
+    let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
     let mut rows = Vec::new();
     for event in &message.events {
         rows.push(decide::fallback_response(
             policy,
-            &tokens::tokenize(&policy.event, &policy.trigger, Some(&key), event)?,
+            &prepare::parameters(&policy.event, &policy.trigger, Some(&key), event)?,
             0,
             "",
         )?);

@@ -62,7 +62,12 @@ fn idempotent_replay_keeps_original_response_fields() {
         (*name, text.replace("reasons = \"decision", "why = \"decision"))
     };
     let files = serde_json::Value::from_iter(PAYMENTS.iter().map(renamed));
-    assert_eq!(server.post("/api/v1/packs/payments", &json!({ "files": files }).to_string()).status, 200);
+    assert_eq!(
+        server
+            .post("/api/v1/packs/payments", &json!({ "files": files, "skip_tests": true }).to_string())
+            .status,
+        200
+    );
     let again = send(&mut server.connect(), &keyed);
     assert_eq!([&first, &again].map(|response| response.header("idempotent-replayed")), [None, Some("true")]);
     assert_eq!(body_without_timing(&again), body_without_timing(&first));

@@ -117,7 +117,12 @@ fn rejected_query_has_no_effect_and_foreign_protocols_still_work() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
     let event = r#"{"user_id":"u","merchant_id":"m","payment_method":"card","transaction_amount":5}"#;
-    for (query, status, stored) in [("dry_run=true", 400, 0), ("", 200, 1)] {
+    for (query, status, stored) in [
+        ("dryrun=true", 400, 0),
+        ("dry_run=yes", 400, 0),
+        ("dry_run=true", 200, 0),
+        ("dry_run=false", 200, 1),
+    ] {
         assert_eq!(server.post(&format!("{ASSESS}?{query}"), event).status, status);
         assert_eq!(server.get("/api/v1/decisions").json()["decisions"].as_array().unwrap().len(), stored);
     }

@@ -33,7 +33,7 @@ impl ActiveRules {
 
     /// Records the currently active rules.
     pub(super) fn observe(&mut self, registry: &Registry, now: Instant) {
-        let policies = registry.named().filter_map(|registered| registered.policy.as_ref());
+        let policies = registry.named().filter_map(|registered| registered.decision_policy());
         for policy in policies.filter(|policy| policy.id.pack == self.pack) {
             if !self.versions.iter().any(|known| Arc::ptr_eq(known, policy)) {
                 self.versions.push(policy.clone());

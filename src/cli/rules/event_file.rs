@@ -1,0 +1,115 @@
+//! Files of past events: the options, progress display and rejected rows that `import`, `backtest` and
+//! `export` have in common.
+
+use crate::cli::{
+    load::{
+        DataFile,
+        progress::Progress,
+        rejects::{self, Rejects},
+    },
+    options,
+    output::{counted, grouped, sanitized},
+};
+use anyhow::{Context, Result, ensure};
+use clap::Args;
+use std::path::{Path, PathBuf};
+use tollgate_rules::{model::ImportDefaults, parse_duration_us};
+
+/// The number of rows between progress updates.
+const PROGRESS_ROWS: u64 = 4096;
+
+/// The options for reading event files. They override the policy's `[import]` section.
+#[derive(Args)]
+pub(super) struct FileOptions {
+    /// File column with each event's label [default: the policy's label column]
+    #[arg(long, value_name = "COLUMN")]
+    label_column: Option<String>,
+    /// File column with the time at which the label became known
+    #[arg(long, value_name = "COLUMN")]
+    label_time: Option<String>,
+    /// Time from an event until its label became known, such as 7d, for rows without a label time
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration_us)]
+    label_delay: Option<i64>,
+    /// Format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`
+    #[arg(long, value_name = "FORMAT")]
+    time_format: Option<String>,
+    /// Read an event column from the file column with this header; can be repeated
+    #[arg(long, value_name = "COLUMN=HEADER", value_parser = assignment)]
+    map: Vec<(String, String)>,
+    /// Output file for rejected rows [default: `FILE.rejects.csv` in the current directory]
+    #[arg(long, value_name = "FILE", value_parser = options::path())]
+    pub(super) rejects: Option<PathBuf>,
+}
+
+fn assignment(text: &str) -> Result<(String, String), &'static str> {
+    let (column, header) = text.split_once('=').ok_or("expected COLUMN=HEADER, such as at=TX_DATETIME")?;
+    Ok((column.trim().to_ascii_lowercase(), header.to_string()))
+}
+
+impl FileOptions {
+    pub(super) fn overrides(&self) -> ImportDefaults {
+        ImportDefaults {
+            label_column: self.label_column.clone(),
+            label_time: self.label_time.clone(),
+            label_delay_us: self.label_delay,
+            time_format: self.time_format.clone(),
+            columns: self.map.iter().cloned().collect(),
+        }
+    }
+}
+
+/// Returns whether two paths refer to the same existing file.
+pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
+    one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
+}
+
+/// An open event file.
+pub(super) struct EventFile {
+    pub(super) data: DataFile,
+    /// The number of rows read, including the current row and rejected rows.
+    pub(super) rows: u64,
+    pub(super) rejects: Rejects,
+    name: String,
+    progress: Progress,
+}
+
+impl EventFile {
+    pub(super) fn open(path: &Path, options: &FileOptions) -> Result<EventFile> {
+        let data = DataFile::open(path)?;
+        let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
+        ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
+        let (name, progress) = (path.display().to_string(), data.progress());
+        Ok(EventFile { data, rows: 0, rejects: Rejects::new(rejects), name, progress })
+    }
+
+    /// Adds a number to the name of the rejects file, to distinguish it from that of another input.
+    pub(super) fn number_rejects(&mut self, number: u32) {
+        self.rejects = Rejects::new(self.rejects.path().with_extension(format!("{number}.csv")));
+    }
+
+    /// Moves to the next well-formed row and rejects the others. Returns false at the end of the file.
+    pub(super) fn advance(&mut self) -> Result<bool> {
+        while self.data.advance().with_context(|| self.name.clone())? {
+            self.rows += 1;
+            if self.rows.is_multiple_of(PROGRESS_ROWS) {
+                self.progress.show(self.rows - self.rejects.count, self.rejects.count);
+            }
+            let Some(reason) = self.data.malformed() else { return Ok(true) };
+            self.rejects.add(self.data.line(), &reason, self.data.record());
+        }
+        self.progress.end();
+        Ok(false)
+    }
+
+    /// Flushes the rejects file, prints a summary of it to standard error, and returns its row count.
+    pub(super) fn finish(&mut self) -> Result<u64> {
+        self.progress.end();
+        self.rejects.finish()?;
+        if self.rejects.count > 0 {
+            let (rejected, rows) = (grouped(self.rejects.count), counted(grouped(self.rows), "row"));
+            eprintln!("{}: {rejected} of {rows} rejected; see {}", self.name, self.rejects.path().display());
+            self.rejects.reasons().iter().for_each(|reason| eprintln!("  {}", sanitized(reason)));
+        }
+        Ok(self.rejects.count)
+    }
+}

@@ -1,0 +1,85 @@
+//! `tollgate rules models`, and the transfer of model files to and from a server.
+
+use super::api::{Api, items, path, progress_bar, table};
+use crate::cli::options;
+use anyhow::{Context, Result, ensure};
+use base64::{Engine, engine::general_purpose::STANDARD};
+use clap::Args;
+use serde_json::{Value as Json, json};
+use std::{path::PathBuf, process::ExitCode};
+use tollgate_config::packs;
+use tollgate_registry::stored_models::CHUNK_BYTES;
+use tollgate_rules::model_store;
+use tollgate_schema::catalog::PackDef;
+
+const ENDPOINT: &str = "model-files";
+
+#[derive(Args)]
+pub(super) struct Models {
+    /// Upload a model file and print the reference to it; `deploy` does this automatically
+    #[arg(long, value_name = "FILE", value_parser = options::path(), conflicts_with = "remove")]
+    upload: Option<PathBuf>,
+    /// Remove a model file; you can no longer roll back to it or explain its decisions
+    #[arg(long, value_name = "SHA256")]
+    remove: Option<String>,
+    #[command(flatten)]
+    api: Api,
+}
+
+impl Models {
+    pub(super) fn run(self) -> Result<ExitCode> {
+        let Models { upload, remove, api } = self;
+        if let Some(file) = upload {
+            let bytes = packs::read_model(&file)?;
+            let hash = model_store::hash(&bytes);
+            let model = upload_file(&api, &file.display().to_string(), &hash, &bytes)?;
+            return api.print(&model, |_| format!("sha256:{hash}"));
+        }
+        if let Some(text) = remove {
+            let hash = model_store::referenced_hash(&text).unwrap_or(&text);
+            return api.print(&api.delete(&path(&[ENDPOINT, hash]))?, |_| format!("removed model {hash}"));
+        }
+        api.print(&api.get(&path(&[ENDPOINT]))?, |response| {
+            table(items(&response["models"]), &["sha256", ">bytes", "complete", "used_at", "packs"])
+        })
+    }
+}
+
+/// Uploads the model files of a local pack, skipping the chunks that the server already has.
+pub(super) fn upload(api: &Api, pack: &PackDef) -> Result<()> {
+    for (file, hash) in model_store::references(pack) {
+        if let Some(bytes) = model_store::local(hash) {
+            upload_file(api, file, hash, &bytes).with_context(|| format!("cannot upload model {file}"))?;
+        }
+    }
+    Ok(())
+}
+
+fn upload_file(api: &Api, file: &str, hash: &str, bytes: &[u8]) -> Result<Json> {
+    let mut model = api.post(&path(&[ENDPOINT, hash]), &json!({ "bytes": bytes.len() }))?;
+    let stored = model["chunks"].as_u64().unwrap_or(0);
+    let bar = progress_bar().with_message(format!("uploading {file}"));
+    bar.set_length(bytes.len().div_ceil(CHUNK_BYTES) as u64);
+    for (chunk, content) in (0_u64..).zip(bytes.chunks(CHUNK_BYTES)).skip(stored as usize) {
+        bar.set_position(chunk);
+        let body = json!({ "data": STANDARD.encode(content) });
+        model = api.post(&path(&[ENDPOINT, hash, &chunk.to_string()]), &body)?;
+    }
+    Ok(model)
+}
+
+/// Downloads a model file and verifies its hash.
+pub(super) fn download(api: &Api, file: &str, hash: &str) -> Result<Vec<u8>> {
+    let list = api.get(&path(&[ENDPOINT]))?;
+    let model = items(&list["models"]).iter().find(|model| model["sha256"] == hash);
+    let chunks =
+        model.and_then(|model| model["chunks"].as_u64()).with_context(|| model_store::missing(hash))?;
+    let (bar, mut bytes) = (progress_bar().with_message(format!("downloading {file}")), Vec::new());
+    bar.set_length(chunks);
+    for chunk in bar.wrap_iter(0..chunks) {
+        let response = api.get(&path(&[ENDPOINT, hash, &chunk.to_string()]))?;
+        STANDARD.decode_vec(response["data"].as_str().unwrap_or_default(), &mut bytes)?;
+    }
+    ensure!(model_store::hash(&bytes) == hash, "the download of {file} does not match its hash; try again");
+    Ok(bytes)
+}

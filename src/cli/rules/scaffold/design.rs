@@ -1,0 +1,234 @@
+//! Derives the event table, its computed inputs and its entities from the columns of a file and their roles.
+
+use super::{
+    names::Names,
+    profile::{AMOUNT_SYMBOLS, FileProfile, Profile},
+    roles::{Roles, fraud_values},
+};
+use crate::cli::output::counted;
+use tollgate_schema::types::{TEXT, Type};
+
+/// The start of a relative time column in Unix seconds: 2000-01-01.
+const ORIGIN_SECONDS: i64 = 946_684_800;
+
+const CARD_NUMBERS: &str = "pan cc_num cc_number card_num card_number card_no";
+const PERSONAL: &str = "email phone address street ip iban dob birth ssn first_name last_name full_name \
+    customer_name card_name cardholder";
+
+#[derive(Clone)]
+pub(super) struct Column {
+    pub(super) name: String,
+    pub(super) column_type: Type,
+    pub(super) is_required: bool,
+    pub(super) is_personal: bool,
+    /// The field that callers send instead, if the column is parsed from a string.
+    pub(super) text_field: Option<String>,
+    /// The entry in `[import.columns]`.
+    pub(super) header: Option<String>,
+    /// The expression in `[event.inputs]`.
+    pub(super) input: Option<String>,
+}
+
+impl Column {
+    fn new(name: String, column_type: Type, header: Option<&str>) -> Column {
+        let header = header.map(String::from);
+        Column {
+            name,
+            column_type,
+            is_required: false,
+            is_personal: false,
+            text_field: None,
+            header,
+            input: None,
+        }
+    }
+
+    /// Returns the name of the field that callers send.
+    pub(super) fn field(&self) -> &str {
+        self.text_field.as_ref().unwrap_or(&self.name)
+    }
+}
+
+pub(super) struct Design {
+    pub(super) file: FileProfile,
+    pub(super) roles: Roles,
+    pub(super) id: Column,
+    pub(super) time: Column,
+    /// The name and key of each entity.
+    pub(super) entities: Vec<(String, Column)>,
+    pub(super) amount: Option<Column>,
+    others: Vec<Column>,
+    pub(super) names: Names,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The file's columns, from which those with a role are removed one by one.
+struct Builder<'a> {
+    file: &'a FileProfile,
+    roles: &'a Roles,
+    columns: Vec<Option<Column>>,
+    names: Names,
+    warnings: Vec<String>,
+}
+
+impl Design {
+    pub(super) fn new(file: FileProfile, roles: Roles) -> Design {
+        let (names, warnings) = (Names::default(), Vec::new());
+        let mut builder = Builder { file: &file, roles: &roles, columns: Vec::new(), names, warnings };
+        builder.columns = (0..file.columns.len()).map(|index| builder.column(index)).collect();
+        let id = match roles.id {
+            Some(index) => builder.take(index, file.columns[index].key_type()),
+            None => Column::new(builder.names.add("event_id"), TEXT, Some("#row")),
+        };
+        let id = Column { is_required: true, is_personal: false, ..id };
+        let time = Column { is_required: true, is_personal: false, ..builder.time() };
+        let entities = Vec::from_iter(roles.entities.iter().map(|index| builder.entity(*index, &id.name)));
+        let amount = roles.amount.map(|index| builder.amount(index));
+        let others = Vec::from_iter((0..file.columns.len()).filter_map(|index| builder.other(index)));
+        let Builder { names, mut warnings, .. } = builder;
+        if file.malformed_rows > 0 {
+            warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
+        }
+        if entities.is_empty() {
+            warnings.push("without an entity, rules cannot read earlier events; pass --entity".to_owned());
+        }
+        Design { file, roles, id, time, entities, amount, others, names, warnings }
+    }
+
+    /// Returns the columns in table order, without those for the decision and the label.
+    pub(super) fn columns(&self) -> impl Iterator<Item = &Column> {
+        let keys = self.entities.iter().map(|(_, key)| key);
+        [&self.id, &self.time].into_iter().chain(keys).chain(&self.amount).chain(&self.others)
+    }
+}
+
+impl Builder<'_> {
+    fn column(&mut self, index: usize) -> Option<Column> {
+        let profile = &self.file.columns[index];
+        if [self.roles.label, self.roles.label_time].contains(&Some(index)) {
+            return None;
+        }
+        let unnamed = format!("column_{}", index + 1);
+        let name = self.names.add(if profile.name.is_empty() { &unnamed } else { &profile.name });
+        let is_card_number = profile.is_named(CARD_NUMBERS) && profile.bytes_max >= 13;
+        if is_card_number {
+            self.warnings.push(format!(
+                "{name} appears to hold card numbers; before deploying, add tokens = [\"{name}\"] to [event]"
+            ));
+        }
+        let is_personal = is_card_number
+            || profile.is_named(PERSONAL) && !profile.is_named("country domain")
+            || ["name", "first", "last"].contains(&name.as_str());
+        let column_type = if is_card_number { TEXT } else { profile.value_type() };
+        Some(Column { is_personal, ..Column::new(name, column_type, Some(&profile.header)) })
+    }
+
+    fn take(&mut self, index: usize, column_type: Type) -> Column {
+        let profile = &self.file.columns[index];
+        if let misfits @ 1.. = profile.misfits(column_type) {
+            let (header, rows, name) = (&profile.header, counted(misfits, "row"), type_name(column_type));
+            self.warnings.push(format!("{header} is not a valid {name} in {rows}, which will be rejected"));
+        }
+        Column { column_type, ..self.columns[index].take().expect("a column has only one role") }
+    }
+
+    /// Changes the type of a column from which another is computed, and returns its name.
+    fn source(&mut self, index: usize, column_type: Type) -> String {
+        let column = self.columns[index].as_mut().expect("a column has only one role");
+        (column.column_type, column.is_personal) = (column_type, false);
+        column.name.clone()
+    }
+
+    fn time(&mut self) -> Column {
+        let index = self.roles.time;
+        let input = match (self.roles.time_unit_us, self.roles.clock) {
+            (Some(unit_us), _) => {
+                let count = self.source(index, self.file.columns[index].number_type(false));
+                format!("timestamp({ORIGIN_SECONDS} + int({count} * {}))", unit_us as f64 / 1e6)
+            }
+            (_, Some(clock)) => {
+                let (date, clock) = (self.source(index, Type::Timestamp), self.source(clock, TEXT));
+                format!("timestamp(string({date}).substring(0, 11) + {clock})")
+            }
+            _ => return self.take(index, Type::Timestamp),
+        };
+        Column { input: Some(input), ..Column::new(self.names.add("at"), Type::Timestamp, None) }
+    }
+
+    fn entity(&mut self, index: usize, id: &str) -> (String, Column) {
+        let profile = &self.file.columns[index];
+        let is_first = self.roles.entities[0] == index;
+        // The partitioning column cannot be NULL, and a shared default would merge unrelated histories.
+        let missing = self.file.rows - profile.present;
+        let needs_fallback = is_first && missing * 100 > self.file.rows;
+        let is_text = needs_fallback || profile.is_named(CARD_NUMBERS);
+        let mut key = self.take(index, if is_text { TEXT } else { profile.key_type() });
+        key.is_required = is_first;
+        let name = &key.name;
+        key.input = normalizer(profile, name).filter(|_| key.column_type == TEXT);
+        if needs_fallback {
+            let value = key.input.as_ref().unwrap_or(name);
+            key.input = Some(format!("coalesce({value}, join_key(\"unknown\", {id}))"));
+        }
+        if is_first && missing > 0 {
+            let outcome = if needs_fallback { "have no history" } else { "be rejected" };
+            self.warnings
+                .push(format!("{name} is empty in {}, which will {outcome}", counted(missing, "row")));
+        }
+        (self.names.add_entity(name), key)
+    }
+
+    fn amount(&mut self, index: usize) -> Column {
+        let profile = &self.file.columns[index];
+        let is_required = profile.present == self.file.rows;
+        let Some((thousands, point)) = profile.separators() else {
+            return Column { is_required, ..self.take(index, profile.number_type(true)) };
+        };
+        let column = self.take(index, TEXT);
+        let field = self.names.add(&format!("{}_text", column.name));
+        let removed = AMOUNT_SYMBOLS.into_iter().chain([thousands]);
+        let removals = String::from_iter(removed.map(|symbol| format!(".replace(\"{symbol}\", \"\")")));
+        let point = if point == ',' { ".replace(\",\", \".\")" } else { "" };
+        let input = Some(format!("decimal({field}{removals}{point})"));
+        Column { column_type: Type::Decimal, is_required, text_field: Some(field), input, ..column }
+    }
+
+    /// Returns a column without a role, unless it should not be stored.
+    fn other(&mut self, index: usize) -> Option<Column> {
+        let (profile, column_type) = (&self.file.columns[index], self.columns[index].as_ref()?.column_type);
+        let header = &profile.header;
+        let is_outcome = profile.is_named("fraud scenario label") && fraud_values(profile).is_some()
+            || profile.is_named("dispute disputed chargeback refunded") && !profile.is_named("count rate");
+        if index == self.roles.time {
+            return Some(self.take(index, column_type));
+        } else if is_outcome && self.roles.label.is_some() {
+            self.warnings.push(format!(
+                "omitted {header}, which may reveal the label; add it to schema.sql if callers know it"
+            ));
+            return None;
+        } else if profile.is_named("currency") && profile.categories().is_some_and(|all| all.len() > 1) {
+            self.warnings.push(format!(
+                "{header} has several values; convert amounts to one currency with lookup() in [event.inputs]"
+            ));
+        }
+        (!profile.is_row_index()).then(|| self.take(index, column_type))
+    }
+}
+
+/// Returns an expression that merges the spellings of an entity key.
+fn normalizer(profile: &Profile, name: &str) -> Option<String> {
+    Some(match profile.rank("email ip iban")? {
+        0 => format!("coalesce(email_normal(text_normal({name})), {name})"),
+        1 => format!("coalesce(ip_normal({name}), {name})"),
+        _ => format!("iban_normal({name})"),
+    })
+}
+
+pub(super) fn type_name(column_type: Type) -> String {
+    match column_type {
+        Type::Varchar { .. } => "TEXT".to_owned(),
+        Type::Timestamp => "TIMESTAMPTZ".to_owned(),
+        Type::Float => "DOUBLE PRECISION".to_owned(),
+        other => other.to_string(),
+    }
+}

@@ -1,0 +1,283 @@
+//! Column statistics and type inference. Every row is read, and memory use is independent of the file size.
+
+use super::names::snake_case;
+use crate::cli::load::DataFile;
+use anyhow::{Result, ensure};
+use std::{
+    collections::BTreeSet,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    path::Path,
+};
+use tollgate_analysis::{
+    mapping::is_null_marker,
+    times::{parse_time, parse_with},
+};
+use tollgate_schema::{
+    types::{TEXT, Type},
+    value::{Decimal, parse_boolean, parse_uuid},
+};
+
+/// The number of leading values from which uniqueness is estimated.
+const SAMPLE_VALUES: u64 = 10_000;
+/// The maximum number of distinct values in a categorical column, such as a label.
+const CATEGORIES_MAX: usize = 64;
+
+/// Words that indicate money, the most likely name of an event's amount first.
+pub(super) const MONEY: &str = "amount amt cents total price value sum betrag montant importe monto valor";
+
+pub(super) struct FileProfile {
+    pub(super) columns: Vec<Profile>,
+    pub(super) rows: u64,
+    pub(super) malformed_rows: u64,
+}
+
+/// The statistics of one column. Each count is the number of values that are valid in that form.
+#[derive(Default)]
+pub(super) struct Profile {
+    pub(super) header: String,
+    /// The header in snake case.
+    pub(super) name: String,
+    /// The type in a Parquet file.
+    declared: Option<Type>,
+    pub(super) present: u64,
+    booleans: u64,
+    uuids: u64,
+    integers: u64,
+    decimals: u64,
+    pub(super) numbers: u64,
+    /// Digits that a numeric type would not preserve, such as `007`.
+    codes: u64,
+    /// Amounts such as `$1,234.50`, and amounts such as `1.234,50 €`.
+    formatted: [u64; 2],
+    times: u64,
+    /// Times of day, such as `10:20:30`.
+    pub(super) clocks: u64,
+    /// Candidate timestamp formats with their counts.
+    pub(super) formats: Vec<(String, u64)>,
+    fraction_digits_max: usize,
+    pub(super) bytes_max: usize,
+    pub(super) has_negative: bool,
+    /// Numbers that are large enough to be Unix times.
+    pub(super) epochs: u64,
+    sample: BTreeSet<u64>,
+    values: BTreeSet<String>,
+}
+
+impl FileProfile {
+    pub(super) fn read(path: &Path, time_format: Option<&str>) -> Result<FileProfile> {
+        let mut data = DataFile::open(path)?;
+        let mut seen = BTreeSet::new();
+        for header in data.headers.iter().filter(|header| !header.is_empty()) {
+            ensure!(seen.insert(header), "the header has several columns named {header}; rename all but one");
+        }
+        let columns = data.headers.iter().enumerate().map(|(index, header)| Profile {
+            header: header.clone(),
+            name: snake_case(header),
+            declared: data.types.as_ref().map(|types| types[index]),
+            formats: Vec::from_iter(time_format.map(|format| (format.to_owned(), 0))),
+            ..Profile::default()
+        });
+        let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0 };
+        while data.advance()? {
+            if data.malformed().is_some() {
+                file.malformed_rows += 1;
+                continue;
+            }
+            file.rows += 1;
+            for (index, column) in file.columns.iter_mut().enumerate() {
+                cell(&data, index).into_iter().for_each(|text| column.add(text));
+            }
+        }
+        ensure!(file.rows > 0, "{} has no valid rows; it needs a header and events", path.display());
+        Ok(file)
+    }
+}
+
+pub(super) fn cell(data: &DataFile, index: usize) -> Option<&str> {
+    data.cell(index).map(str::trim).filter(|text| !text.is_empty() && !is_null_marker(text))
+}
+
+pub(super) fn hash(text: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(text)
+}
+
+pub(super) fn number(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|number: &f64| number.is_finite())
+}
+
+/// The characters that are removed from a formatted amount, apart from its thousands separator.
+pub(super) const AMOUNT_SYMBOLS: [char; 4] = ['$', '€', '£', ' '];
+/// Pairs of a thousands separator and a decimal separator.
+const SEPARATORS: [(char, char); 2] = [(',', '.'), ('.', ',')];
+
+pub(super) fn formatted_amount(text: &str, (thousands, point): (char, char)) -> Option<f64> {
+    let (whole, fraction) = text.split_once(point).unwrap_or((text, ""));
+    let is_grouped = whole.split(thousands).skip(1).all(|it| it.trim_matches(AMOUNT_SYMBOLS).len() == 3);
+    let plain = format!("{}.{fraction}", whole.replace(thousands, "")).replace(AMOUNT_SYMBOLS, "");
+    number(&plain).filter(|_| is_grouped)
+}
+
+/// Returns the common formats that [`parse_time`] does not recognize because they are ambiguous.
+fn time_formats() -> impl Iterator<Item = String> {
+    let dates = ["%m/%d/%y", "%d/%m/%y", "%m/%d/%Y", "%d/%m/%Y", "%m-%d-%Y", "%d-%m-%Y"];
+    let clocks = ["", " %H:%M", " %H:%M:%S", " %I:%M %p", " %I:%M:%S %p"];
+    let separated = dates.into_iter().flat_map(move |date| clocks.map(|clock| format!("{date}{clock}")));
+    separated.chain(["%Y%m%d", "%Y%m%d%H%M%S"].map(String::from))
+}
+
+impl Profile {
+    fn add(&mut self, text: &str) {
+        self.present += 1;
+        self.bytes_max = self.bytes_max.max(text.len());
+        if self.present <= SAMPLE_VALUES {
+            self.sample.insert(hash(text));
+        }
+        if self.values.len() <= CATEGORIES_MAX && !self.values.contains(text) {
+            self.values.insert(text.to_owned());
+        }
+        self.add_formatted_time(text);
+        self.booleans += u64::from(parse_boolean(text).is_some());
+        let number = number(text);
+        if text.chars().all(|it| matches!(it, '0'..='9' | '-' | '.' | ',') || AMOUNT_SYMBOLS.contains(&it)) {
+            self.has_negative |= text.contains('-');
+            for (count, separators) in self.formatted.iter_mut().zip(SEPARATORS) {
+                *count += u64::from(match number {
+                    Some(_) => text.split_once(separators.0).is_none_or(|(_, group)| group.len() == 3),
+                    None => formatted_amount(text, separators).is_some(),
+                });
+            }
+        }
+        let Some(number) = number else {
+            self.uuids += u64::from(text.len() == 36 && parse_uuid(text).is_some());
+            // A failed parse is slow, because it tries every format.
+            let may_be_time = self.present - self.times < SAMPLE_VALUES && text.starts_with(char::is_numeric);
+            self.times += u64::from(may_be_time && parse_time(text).is_some());
+            self.clocks += u64::from(matches!(text.as_bytes(), [b'0'..=b'2', _, b':', _, _, ..]));
+            return;
+        };
+        let is_integer = text.parse::<i64>().is_ok_and(|number| number != i64::MIN);
+        let is_padded = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..]);
+        self.codes += u64::from(is_padded || !is_integer && !text.contains(['.', 'e', 'E']));
+        self.numbers += 1;
+        self.integers += u64::from(is_integer);
+        self.decimals += u64::from(is_integer || text.parse::<Decimal>().is_ok());
+        self.epochs += u64::from(number >= 315_532_800.0);
+        let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
+        self.fraction_digits_max = self.fraction_digits_max.max(digits);
+    }
+
+    /// Selects candidate formats from the first values, and counts the values that match each.
+    fn add_formatted_time(&mut self, text: &str) {
+        // The range excludes misreadings, such as a two-digit year as %Y: it spans 1980 to 2100.
+        let plausible_us = 315_532_800_000_000..4_102_444_800_000_000;
+        let fits = |format: &str| parse_with(format, text).is_some_and(|it| plausible_us.contains(&it));
+        if self.formats.is_empty() && self.present <= 10 {
+            self.formats.extend(time_formats().filter(|format| fits(format)).map(|format| (format, 0)));
+        }
+        self.formats.iter_mut().for_each(|(format, count)| *count += u64::from(fits(format)));
+    }
+
+    /// Returns the position of the first of the space-separated `words` that occurs in the column's name.
+    pub(super) fn rank(&self, words: &str) -> Option<usize> {
+        let name = format!("_{}_", self.name.trim_end_matches(char::is_numeric));
+        words.split(' ').position(|word| ["", "id"].iter().any(|id| name.contains(&format!("_{word}{id}_"))))
+    }
+
+    pub(super) fn is_named(&self, words: &str) -> bool {
+        self.rank(words).is_some()
+    }
+
+    /// Returns whether this is the unnamed index that pandas and R write.
+    pub(super) fn is_row_index(&self) -> bool {
+        self.header.trim().is_empty() || ["unnamed_0", "index_level_0"].contains(&self.name.as_str())
+    }
+
+    /// Returns whether the values are unique, apart from a few repeated rows.
+    pub(super) fn is_unique(&self) -> bool {
+        self.sample.len() as u64 * 100 >= self.present.clamp(1, SAMPLE_VALUES) * 95
+    }
+
+    /// Returns the distinct values, if there are few.
+    pub(super) fn categories(&self) -> Option<&BTreeSet<String>> {
+        (self.values.len() <= CATEGORIES_MAX).then_some(&self.values)
+    }
+
+    /// Returns whether `count` valid values are enough for a role that requires their type.
+    pub(super) fn is_mostly(&self, count: u64) -> bool {
+        count * 3 > self.present * 2
+    }
+
+    /// Returns whether the values are timestamps in a form other than plain numbers.
+    pub(super) fn has_dates(&self) -> bool {
+        self.is_mostly(self.times) || self.best_formats().next().is_some()
+    }
+
+    /// Returns the formats that fit the most values, if the column needs a format.
+    pub(super) fn best_formats(&self) -> impl Iterator<Item = &str> {
+        let best = self.formats.iter().map(|(_, count)| *count).max();
+        let best = best.filter(|count| self.is_mostly(*count) && *count > self.times);
+        self.formats.iter().filter(move |(_, count)| Some(*count) == best).map(|(format, _)| format.as_str())
+    }
+
+    /// Returns the thousands and decimal separators if the values are formatted amounts.
+    pub(super) fn separators(&self) -> Option<(char, char)> {
+        let style = usize::from(self.formatted[1] > self.formatted[0]);
+        let count = self.formatted[style];
+        (count > self.numbers && self.is_mostly(count)).then_some(SEPARATORS[style])
+    }
+
+    /// Returns the number of values that cannot be read as `column_type`.
+    pub(super) fn misfits(&self, column_type: Type) -> u64 {
+        let valid = match column_type {
+            Type::Boolean => self.booleans,
+            Type::BigInt | Type::Decimal | Type::Float => self.numbers,
+            Type::Timestamp => self.formats.iter().map(|it| it.1).fold(self.times + self.epochs, u64::max),
+            _ => self.present,
+        };
+        self.present - valid
+    }
+
+    /// Returns the type for an ID or an entity key. It fits every value, because any string can be a key.
+    pub(super) fn key_type(&self) -> Type {
+        match self.value_type() {
+            Type::BigInt if self.integers == self.present => Type::BigInt,
+            Type::Uuid => Type::Uuid,
+            _ => TEXT,
+        }
+    }
+
+    pub(super) fn number_type(&self, is_exact: bool) -> Type {
+        let is_fractional = matches!(self.declared, Some(Type::Float | Type::Decimal));
+        if self.integers == self.numbers && !is_fractional {
+            Type::BigInt
+        } else if self.decimals == self.numbers && is_exact {
+            Type::Decimal
+        } else {
+            Type::Float
+        }
+    }
+
+    /// Returns the type for a column without a role. Up to 1% of the values can be invalid.
+    pub(super) fn value_type(&self) -> Type {
+        let fits = |count: u64| count > 0 && count * 100 >= self.present * 99;
+        let is_flag = match self.numbers * 2 > self.present {
+            true => self.is_named("is has flag") && self.booleans >= self.numbers,
+            // A lone F or N is as likely to be a code.
+            false => self.bytes_max > 2 || self.values.len() > 1,
+        };
+        match self.declared {
+            Some(known @ (Type::Boolean | Type::Uuid | Type::Timestamp | Type::Float | Type::Decimal)) => {
+                known
+            }
+            Some(known) if known.is_integer() => Type::BigInt,
+            _ if self.uuids == self.present.max(1) => Type::Uuid,
+            _ if fits(self.times) => Type::Timestamp,
+            None if fits(self.booleans) && is_flag => Type::Boolean,
+            None if fits(self.numbers) && self.codes == 0 && !self.is_named("zip postal postcode phone") => {
+                let digits = self.fraction_digits_max;
+                self.number_type(digits == 2 || digits <= 4 && self.is_named(MONEY))
+            }
+            _ => TEXT,
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Formats the schema, policy and test cases of a new pack.
+
+use super::{
+    design::{Column, Design, type_name},
+    starter::{REVIEW_POINTS, Rule, Starter},
+};
+use std::fmt::{self, Write};
+use tollgate_schema::types::Type;
+
+/// Returns the name and contents of each file.
+pub(super) fn files(
+    pack: &str,
+    design: &Design,
+    starter: &Starter,
+) -> Result<Vec<(String, String)>, fmt::Error> {
+    let table = format!("{}_events", pack.to_ascii_lowercase());
+    let (mut schema, mut policy) = (String::new(), String::new());
+    write_schema(&mut schema, &table, design)?;
+    writeln!(
+        policy,
+        "# Scores each event from 0 to 100. The rules are a starting point: backtest and adjust them.\n"
+    )?;
+    writeln!(policy, "policy = \"events\"\nprocedure = \"{pack}_decide\"")?;
+    write_event(&mut policy, &table, design, starter)?;
+    writeln!(policy, "\n[http]\npath = \"/api/v1/decide/{pack}\"\n\n[http.answer]")?;
+    for field in ["id", "action", "score", "rules", "reasons"] {
+        writeln!(policy, "{field} = \"decision.{field}\"")?;
+    }
+    write_import(&mut policy, design)?;
+    write_rules(&mut policy, starter)?;
+    let mut tests = "# Each case starts with an empty database. All values are made up.\n".to_owned();
+    starter.rules.iter().try_for_each(|rule| write_case(&mut tests, design, rule))?;
+    let files = [("events.test.toml", tests), ("events.toml", policy), ("schema.sql", schema)];
+    Ok(files.map(|(name, text)| (name.to_owned(), text)).into())
+}
+
+/// Returns a string literal that is valid in both TOML and CEL.
+fn quoted(text: &str) -> String {
+    // Escaping apostrophes allows the literal within an expression in single quotes.
+    serde_json::Value::from(text).to_string().replace('\'', "\\u0027").replace('\x7f', "\\u007f")
+}
+
+pub(super) fn quoted_list(texts: &[String]) -> String {
+    format!("[{}]", Vec::from_iter(texts.iter().map(|text| quoted(text))).join(", "))
+}
+
+/// Writes a TOML table unless it has no entries.
+fn write_table(out: &mut String, heading: &str, entries: impl Iterator<Item = String>) -> fmt::Result {
+    let entries = Vec::from_iter(entries);
+    if entries.is_empty() { Ok(()) } else { writeln!(out, "\n{heading}\n{}", entries.join("\n")) }
+}
+
+fn write_schema(out: &mut String, table: &str, design: &Design) -> fmt::Result {
+    let time = &design.time.name;
+    writeln!(out, "-- One row per event. To limit memory use, add USING TTL 180 DAYS ON COLUMN {time}")?;
+    writeln!(out, "-- after the column list. Older events then expire, including imported ones.\n")?;
+    writeln!(out, "CREATE TABLE {table} (")?;
+    let width = design.columns().map(|column| column.name.len()).fold("action".len(), usize::max);
+    for Column { name, column_type, is_required, is_personal, .. } in design.columns() {
+        let required = if *is_required { " NOT NULL" } else { "" };
+        let personal = if *is_personal { " PERSONAL" } else { "" };
+        writeln!(out, "  {name:width$}  {}{required}{personal},", type_name(*column_type))?;
+    }
+    writeln!(out, "  -- Tollgate writes the decision and the label.")?;
+    writeln!(
+        out,
+        "  {:width$}  TEXT,\n  {:width$}  SMALLINT,\n  {:width$}  TEXT\n);",
+        "action", "score", "label"
+    )?;
+    let home = design.entities.first().map_or(&design.id, |(_, key)| key);
+    writeln!(out, "PARTITION TABLE {table} ON COLUMN {};", home.name)?;
+    let others = design.entities.iter().skip(1).map(|(_, key)| key);
+    for Column { name, .. } in [home].into_iter().chain(others) {
+        writeln!(out, "CREATE INDEX {table}_by_{name} ON {table} ({name}, {time});")?;
+    }
+    Ok(())
+}
+
+fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter) -> fmt::Result {
+    let (id, time) = (&design.id.name, &design.time.name);
+    writeln!(out, "\n[event]\ntable = \"{table}\"\nhistory = \"events\"\nid = \"{id}\"\ntime = \"{time}\"")?;
+    writeln!(out, "time_mode = \"event\"  # use \"arrival\" if callers could backdate events")?;
+    writeln!(out, "label = \"label\"")?;
+    if design.roles.label.is_some() {
+        writeln!(out, "fraud = {}", quoted_list(&starter.fraud))?;
+    }
+    design.amount.iter().try_for_each(|amount| writeln!(out, "money = \"{}\"", amount.name))?;
+    let fields = design.columns().filter_map(|it| Some(format!("{} = \"TEXT\"", it.text_field.as_ref()?)));
+    write_table(out, "[event.fields]", fields)?;
+    let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
+    let inputs = design.columns().filter_map(|Column { name, input, .. }| {
+        if is_signed || design.amount.as_ref().is_none_or(|amount| amount.name != *name) {
+            return input.as_ref().map(|input| format!("{name} = '{input}'"));
+        }
+        Some(format!("{name} = {{ from = '{}', at_least = 0 }}", input.as_ref().unwrap_or(name)))
+    });
+    write_table(out, "# Computed and validated before the rules run.\n[event.inputs]", inputs)?;
+    if design.entities.len() > 1 {
+        write!(out, "\n# Reading any entity but the first requires a slower, multi-partition transaction.")?;
+    }
+    let entities = design.entities.iter().map(|(name, key)| format!("{name} = \"{}\"", key.name));
+    let fallback =
+        design.entities.is_empty().then(|| format!("{} = \"{id}\"", design.names.clone().add_entity(id)));
+    write_table(out, "[entities]", entities.chain(fallback))
+}
+
+fn write_import(out: &mut String, design: &Design) -> fmt::Result {
+    let roles = &design.roles;
+    let header = |index: usize| design.file.columns[index].header.clone();
+    let has_delay = roles.label.is_some() && roles.label_time.is_none();
+    let settings = [
+        ("label_column", roles.label.map(header)),
+        ("label_time", roles.label_time.map(header)),
+        ("label_delay", has_delay.then(|| tollgate_cel::format_duration(roles.label_delay_us))),
+        ("time_format", roles.time_format.clone()),
+    ];
+    let settings =
+        settings.into_iter().filter_map(|(key, value)| Some(format!("{key} = {}", quoted(&value?))));
+    write_table(
+        out,
+        "# Defaults for reading event files in backtests, exports and imports.\n[import]",
+        settings,
+    )?;
+    let renamed = design.columns().filter_map(|column| {
+        let header = column.header.as_ref().filter(|header| *header != column.field())?;
+        Some(format!("{} = {}", column.field(), quoted(header)))
+    });
+    // These headers would otherwise be read as the original decision and the label.
+    let is_ordinary = |name: &&str| design.columns().any(|column| column.name == format!("source_{name}"));
+    let implicit = ["action"].into_iter().chain(roles.label.is_none().then_some("label"));
+    let disabled = implicit.filter(is_ordinary).map(|name| format!("{name} = \"\""));
+    write_table(out, "[import.columns]", renamed.chain(disabled))
+}
+
+fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
+    let features = starter.features.iter().map(|(name, expression)| format!("{name} = '{expression}'"));
+    write_table(out, "# Shared by rules, models and `tollgate rules export`.\n[features]", features)?;
+    for Rule { name, comment, when, points, reason, .. } in &starter.rules {
+        writeln!(out, "\n# {comment}\n[[rule]]\nname = \"{name}\"\nwhen = '{when}'")?;
+        writeln!(out, "points = {points}\nreason = \"{reason}\"")?;
+    }
+    writeln!(out, "\n# The score is the sum of the points, up to 100.\n[score]")?;
+    let total: u32 = starter.rules.iter().map(|rule| rule.points).sum();
+    let levels = [
+        (2 * REVIEW_POINTS, "HIGH", "DECLINE"),
+        (REVIEW_POINTS.min(total), "MEDIUM", "REVIEW"),
+        (0, "LOW", "APPROVE"),
+    ];
+    for (from, level, action) in levels.into_iter().filter(|(from, ..)| *from <= total) {
+        writeln!(out, "\n[[level]]\nfrom = {from}\nlevel = \"{level}\"\naction = \"{action}\"")?;
+    }
+    Ok(())
+}
+
+/// Returns a made-up key as a TOML value.
+fn test_key(column: &Column, number: usize) -> String {
+    match column.column_type {
+        Type::BigInt => number.to_string(),
+        Type::Uuid => format!("\"00000000-0000-4000-8000-{number:012}\""),
+        // Digits remain valid if the column is tokenized later.
+        _ if column.is_personal => format!("\"{number:016}\""),
+        _ => format!("\"test-{number}\""),
+    }
+}
+
+fn write_case(out: &mut String, design: &Design, Rule { name, scenario, .. }: &Rule) -> fmt::Result {
+    writeln!(out, "\n[[case]]\nname = \"{name} matches only the last event\"\nevent = [")?;
+    let separators = design.roles.amount.and_then(|index| design.file.columns[index].separators());
+    for (number, amount) in (1..).zip(&scenario.amounts) {
+        let (day, second) = if scenario.is_burst { (1, number) } else { (number, 0) };
+        write!(out, "  {{ at = \"2026-03-{day:02} 10:00:{second:02}\", ")?;
+        if scenario.is_fraud && number > 1 {
+            write!(
+                out,
+                "labels.label.{} = {}, ",
+                test_key(&design.id, number - 1),
+                quoted(&design.roles.fraud[0])
+            )?;
+        }
+        write!(out, "body = {{ {} = {}", design.id.name, test_key(&design.id, number))?;
+        for (index, (_, key)) in design.entities.iter().enumerate() {
+            let number = if scenario.entity == Some(index) { 1 } else { number };
+            write!(out, ", {} = {}", key.name, test_key(key, number))?;
+        }
+        let amount = match separators {
+            Some((_, point)) => quoted(&amount.to_string().replace('.', &point.to_string())),
+            None => amount.to_string(),
+        };
+        design.amount.iter().try_for_each(|column| write!(out, ", {} = {amount}", column.field()))?;
+        match scenario.amounts.len() - number {
+            0 => writeln!(out, " }}, expect.rules = [\"{name}\"] }},")?,
+            1 => writeln!(out, " }}, expect.rules = [] }},")?,
+            _ => writeln!(out, " }} }},")?,
+        }
+    }
+    writeln!(out, "]")
+}

@@ -1,0 +1,267 @@
+//! Assigns columns to roles. A role without an option is guessed from the names and values of the columns.
+
+use super::{
+    Scaffold,
+    names::snake_case,
+    profile::{FileProfile, MONEY, Profile, number},
+};
+use anyhow::{Context, Result, bail, ensure};
+use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean};
+
+// The words that indicate each role, most likely first.
+const EVENTS: &str = "transaction payment trans txn tx event charge transfer order request reference";
+const KEYS: &str = "id uuid key num number no nr ref reference fingerprint token hash name address";
+const TIMES: &str = "created datetime timestamp transaction trans tx purchase event time at ts date dt step";
+const COUNTERS: &str = "created datetime timestamp time at ts date dt epoch step";
+const OTHER_TIMES: &str = "birth dob signup opened expiry expires due updated refunded previous";
+const PAYERS: &str = "customer cust user account acct client payer sender buyer player member wallet orig \
+    card cc pan email iban";
+const PAYEES: &str =
+    "terminal merchant payee recipient receiver beneficiary dest seller shop store device ip";
+const QUALIFIERS: &str = "from to source src origin destination credit bank tx";
+pub(super) const LABELS: &str = "is_fraud isfraud fraud fraudulent label chargeback cbk laundering class target \
+    scenario disputed dispute";
+const LABEL_TIMES: &str = "label labeled labelled known fraud chargeback reported dispute disputed";
+
+/// The index of the file column that has each role, and the settings for reading it.
+pub(super) struct Roles {
+    pub(super) id: Option<usize>,
+    pub(super) time: usize,
+    /// The time of day, if `time` holds only dates.
+    pub(super) clock: Option<usize>,
+    pub(super) time_format: Option<String>,
+    /// The unit of `time`, if it counts from an arbitrary start.
+    pub(super) time_unit_us: Option<i64>,
+    pub(super) entities: Vec<usize>,
+    pub(super) amount: Option<usize>,
+    pub(super) label: Option<usize>,
+    pub(super) fraud: Vec<String>,
+    pub(super) label_time: Option<usize>,
+    pub(super) label_delay_us: i64,
+}
+
+/// The columns of a file, and the indexes of those that already have a role.
+struct Candidates<'a> {
+    columns: &'a [Profile],
+    taken: Vec<usize>,
+}
+
+impl Candidates<'_> {
+    /// Takes the column that an option names.
+    fn named(&mut self, option: &str, name: Option<&String>) -> Result<Option<usize>> {
+        let Some(name) = name.filter(|name| *name != "none") else { return Ok(None) };
+        let headers = || self.columns.iter().map(|column| column.header.as_str());
+        let loose = |name: &str| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
+        let index = headers().position(|header| header == name);
+        let Some(index) = index.or_else(|| headers().position(|header| loose(header) == loose(name))) else {
+            let hint = Some(did_you_mean(name, headers())).filter(|hint| !hint.is_empty());
+            let hint = hint.unwrap_or_else(|| format!("; use one of: {}", self.headers()));
+            bail!("--{option}: the file has no column {name}{hint}");
+        };
+        ensure!(!self.columns[index].header.is_empty(), "--{option}: give the column a name in the header");
+        ensure!(!self.taken.contains(&index), "--{option}: {name} already has a role; use another column");
+        self.taken.push(index);
+        Ok(Some(index))
+    }
+
+    /// Takes the remaining column with the lowest rank, unless the option for this role `is_given`.
+    fn guess<R: Ord>(&mut self, is_given: bool, rank: impl Fn(&Profile) -> Option<R>) -> Option<usize> {
+        let free =
+            self.columns.iter().enumerate().filter(|(index, _)| !is_given && !self.taken.contains(index));
+        let free = free.filter(|(_, column)| !column.header.is_empty());
+        let (_, index) = free.filter_map(|(index, column)| Some((rank(column)?, index))).min()?;
+        self.taken.push(index);
+        Some(index)
+    }
+
+    fn headers(&self) -> String {
+        Vec::from_iter(self.columns.iter().map(|column| column.header.as_str())).join(", ")
+    }
+}
+
+impl Roles {
+    pub(super) fn find(options: &Scaffold, file: &FileProfile) -> Result<Roles> {
+        let columns = &file.columns[..];
+        let mut free = Candidates { columns, taken: Vec::new() };
+        let id = free.named("id", options.id.as_ref())?;
+        let time = free.named("time", options.time.as_ref())?;
+        let amount = free.named("amount", options.amount.as_ref())?;
+        let label = free.named("label", options.label.as_ref())?;
+        let label_time = free.named("label-time", options.label_time.as_ref())?;
+        let entities = options.entity.iter().filter_map(|name| free.named("entity", Some(name)).transpose());
+        let mut entities = entities.collect::<Result<Vec<_>>>()?;
+
+        let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
+        let time = time.or(free.guess(time.is_some(), |it| Some((is_sparse(it), time_rank(it)?))));
+        let time = time.with_context(|| {
+            format!("cannot find the event time; pass --time with one of these headers: {}", free.headers())
+        })?;
+        let is_date = columns[time].bytes_max == 10 && columns[time].value_type() == Type::Timestamp;
+        let clock = free.guess(!is_date, |it| it.is_mostly(it.clocks).then_some(()));
+        let label = label.or(free.guess(options.label.is_some(), |it| {
+            let has_values =
+                it.categories().is_some_and(|all| options.fraud.iter().any(|it| all.contains(it)));
+            Some((it.rank(LABELS).filter(|_| has_values || fraud_values(it).is_some())?, it.name.len()))
+        }));
+        let has_timing = options.label_time.is_some() || options.label_delay.is_some();
+        ensure!(
+            label.is_some() || !has_timing && options.fraud.is_empty(),
+            "cannot find the labels; pass --label with one of these headers: {}",
+            free.headers()
+        );
+        let label_time = label_time.or(free.guess(has_timing || label.is_none(), |it| {
+            it.rank(LABEL_TIMES).filter(|_| has_times(it) && !it.is_named(OTHER_TIMES) && !it.is_named(KEYS))
+        }));
+        let amount = amount.or(free.guess(options.amount.is_some(), |it| {
+            Some((is_sparse(it), it.rank(MONEY).filter(|_| has_amounts(it))?, it.name.len()))
+        }));
+        let id = id.or(free.guess(options.id.is_some(), |it| {
+            let is_id = it.is_unique() && !is_sparse(it) && is_key(it, EVENTS);
+            is_id.then(|| it.rank(&format!("{EVENTS} id uuid")).map(|rank| (it.name != "id", rank)))?
+        }));
+        for words in [PAYERS, PAYEES] {
+            entities.extend(free.guess(!options.entity.is_empty(), |it| {
+                let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
+                Some((
+                    is_sparse(it),
+                    it.is_named(PAYEES),
+                    rank,
+                    it.rank("fingerprint id").unwrap_or(usize::MAX),
+                ))
+            }));
+        }
+        let has_entities = !entities.is_empty() || !options.entity.is_empty();
+        entities.extend(
+            free.guess(has_entities, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))),
+        );
+
+        if let Some(column) = amount.map(|index| &columns[index]).filter(|it| !has_amounts(it)) {
+            bail!("--amount: {} does not hold numbers; use another column, or none", column.header);
+        }
+        if let Some(column) =
+            label_time.map(|index| &columns[index]).filter(|it| it.present > 0 && !has_times(it))
+        {
+            bail!(
+                "--label-time: {} does not hold timestamps; use another column or --label-delay",
+                column.header
+            );
+        }
+        Ok(Roles {
+            id,
+            time,
+            clock,
+            time_format: time_format(&columns[time])?,
+            time_unit_us: time_unit_us(&columns[time], options.time_unit)?,
+            entities,
+            amount,
+            label,
+            fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud))?,
+            label_time,
+            label_delay_us: options.label_delay.unwrap_or(7 * MICROS_PER_DAY),
+        })
+    }
+}
+
+fn has_times(column: &Profile) -> bool {
+    column.has_dates() || column.is_mostly(column.epochs)
+}
+
+fn has_amounts(column: &Profile) -> bool {
+    column.is_mostly(column.numbers) || column.separators().is_some()
+}
+
+/// Returns whether a column identifies one of `subjects`, as `card_id` does and `card_type` does not.
+fn is_key(column: &Profile, subjects: &str) -> bool {
+    let known = || [subjects, KEYS, QUALIFIERS].into_iter().flat_map(|words| words.split(' '));
+    let mut words = column.name.trim_end_matches(char::is_numeric).split_terminator('_');
+    words.all(|word| known().any(|known| matches!(word.strip_prefix(known), Some("" | "id"))))
+        && column.present > 0
+        && column.value_type() != Type::Boolean
+}
+
+fn time_rank(column: &Profile) -> Option<impl Ord + use<>> {
+    let is_numeric = column.is_mostly(column.numbers);
+    let is_time = if is_numeric { column.is_named(COUNTERS) } else { column.has_dates() };
+    let is_other = column.is_named(OTHER_TIMES) || column.is_named(LABEL_TIMES);
+    let is_date_only = column.has_dates() && column.bytes_max <= 10;
+    is_time.then(|| (is_other, !has_times(column), is_date_only, column.rank(TIMES).unwrap_or(usize::MAX)))
+}
+
+fn time_format(column: &Profile) -> Result<Option<String>> {
+    let header = &column.header;
+    match Vec::from_iter(column.best_formats())[..] {
+        [first, second, ..] => {
+            bail!("the dates in {header} are ambiguous; pass --time-format '{first}' or '{second}'")
+        }
+        [format] => Ok(Some(format.to_owned())),
+        [] if column.has_dates() || column.is_mostly(column.numbers) => Ok(None),
+        [] => bail!("cannot read {header} as timestamps; pass a matching --time-format, or another --time"),
+    }
+}
+
+fn time_unit_us(column: &Profile, given_us: Option<i64>) -> Result<Option<i64>> {
+    ensure!(
+        given_us.is_none_or(|unit_us| unit_us > 0 && column.is_mostly(column.numbers)),
+        "--time-unit must be positive and requires numbers in {}; correct or omit it",
+        column.header
+    );
+    let units = [("step hour hours", 3600), ("day days", 86_400), ("minute minutes", 60)];
+    let seconds = units.iter().find(|(words, _)| column.is_named(words)).map_or(1, |unit| unit.1);
+    Ok(given_us.or((!has_times(column)).then_some(seconds * 1_000_000)))
+}
+
+/// Returns the labels that mean fraud, as the file spells them.
+fn fraud(column: &Profile, given: &[String]) -> Result<Vec<String>> {
+    let header = &column.header;
+    let Some(values) = column.categories() else {
+        ensure!(!given.is_empty(), "{header} has too many distinct labels; pass --fraud, or another --label");
+        return Ok(given.to_vec());
+    };
+    let all = Vec::from_iter(values.iter().map(String::as_str)).join(", ");
+    if given.is_empty() {
+        return fraud_values(column).with_context(|| {
+            format!("cannot determine which labels in {header} mean fraud; pass --fraud with any of: {all}")
+        });
+    }
+    let mut found = Vec::new();
+    for wanted in given {
+        let is_same = |it: &&String| {
+            it.eq_ignore_ascii_case(wanted) || number(it).is_some_and(|it| Some(it) == number(wanted))
+        };
+        let spellings = Vec::from_iter(values.iter().filter(is_same).cloned());
+        ensure!(!spellings.is_empty(), "--fraud: {header} never has the value {wanted}; use any of: {all}");
+        found.extend(spellings);
+    }
+    Ok(found)
+}
+
+/// Guesses the labels that mean fraud. Returns `None` if the column does not appear to hold labels.
+pub(super) fn fraud_values(column: &Profile) -> Option<Vec<String>> {
+    let values = column.categories().filter(|_| !column.is_named("score amount count rate id"))?;
+    let with = |meaning| values.iter().filter(move |value| means_fraud(value) == Some(meaning));
+    let fraud = Vec::from_iter(with(true).cloned());
+    match (with(false).next(), &fraud[..]) {
+        // A short file may have no fraud.
+        (Some(genuine), []) => {
+            let pairs =
+                [("0", "1"), ("0.0", "1.0"), ("false", "true"), ("False", "True"), ("genuine", "fraud")];
+            pairs.iter().find(|pair| pair.0 == genuine).map(|pair| vec![pair.1.to_owned()])
+        }
+        (None, []) => None,
+        // Without a 0, any of the numbers could be the genuine class.
+        (None, [_, _, ..]) if column.numbers > 0 => None,
+        _ => Some(fraud),
+    }
+}
+
+fn means_fraud(label: &str) -> Option<bool> {
+    if let Some(number) = number(label) {
+        return (number.fract() == 0.0).then_some(number > 0.0);
+    }
+    let name = snake_case(label);
+    let has = |stems: &str| name.split('_').any(|word| stems.split(' ').any(|stem| word.starts_with(stem)));
+    let genuine = has("no genuine legit good ok valid false").then_some(false);
+    parse_boolean(label)
+        .or(genuine)
+        .or(has("fraud chargeback bad scam stolen takeover illicit").then_some(true))
+}

@@ -1,0 +1,151 @@
+//! Tests that generated packs compile, pass their own tests and can read the file that they came from.
+
+use super::*;
+use crate::cli::load::DataFile;
+use clap::Parser;
+use tollgate_analysis::mapping::ColumnMapping;
+use tollgate_registry::pack_tests;
+use tollgate_rules::model::{ImportDefaults, iso};
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    scaffold: Scaffold,
+}
+
+/// Writes a file with 200 rows, and returns a command that reads it.
+fn command(header: &str, row: impl Fn(u32) -> String, options: &str) -> (Scaffold, tempfile::TempDir) {
+    let temporary = tempfile::tempdir().unwrap();
+    let [directory, file] = ["shop", "in.csv"].map(|name| temporary.path().join(name).display().to_string());
+    fs::write(&file, format!("{header}\n{}\n", Vec::from_iter((0..200).map(row)).join("\n"))).unwrap();
+    let arguments = ["new", &directory, "--from", &file].into_iter().chain(options.split_whitespace());
+    (Command::parse_from(arguments).scaffold, temporary)
+}
+
+/// Verifies the pack. Returns its files, the warnings and a summary of the events, with single spaces.
+fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String {
+    let (scaffold, _temporary) = command(header, row, options);
+    let (pack, design) = scaffold.generate().unwrap();
+    let (registry, warnings) = check_pack(&Registry::new(), &pack).unwrap();
+    assert_eq!(warnings, []);
+    let (policies, outcomes) = (registry.policies(), pack_tests::run(&registry, &pack).unwrap());
+    let policy = policies.of_pack("shop").next().unwrap();
+    assert_eq!(outcomes.len(), policy.logic.rules.len());
+    assert!(outcomes.iter().all(|outcome| outcome.failure.is_none()), "{outcomes:?}");
+    let (mut data, defaults) = (DataFile::open(&scaffold.from).unwrap(), ImportDefaults::default());
+    let mapping = ColumnMapping::new(policy, policies, registry.catalog(), &data.headers, &defaults).unwrap();
+    let (mut times_us, mut frauds) = (Vec::new(), 0);
+    while data.advance().unwrap() {
+        if let Ok(event) = mapping.read(policy, None, data.line(), |index| data.cell(index), Vec::new()) {
+            assert_eq!(event.action, None);
+            times_us.push(event.at_us);
+            frauds += u32::from(event.label.is_some_and(|it| policy.event.fraud.contains(&it.to_string())));
+        }
+    }
+    let summary = format!("{} events, {frauds} frauds, second at {}", times_us.len(), iso(times_us[1]));
+    let texts = pack.files.iter().map(|(_, text)| text).chain(&design.warnings).chain([&summary]);
+    Vec::from_iter(texts.flat_map(|text| text.split_whitespace())).join(" ")
+}
+
+fn assert_contains(text: &str, parts: &[&str]) {
+    parts.iter().for_each(|part| assert!(text.contains(part), "`{part}` is not in: {text}"));
+}
+
+#[test]
+fn infers_types_and_roles_despite_awkward_headers_and_bad_rows() {
+    let header =
+        "\u{feff},Payment ID,createdAt,Customer ID,Email,Amount,Mcc,3DS,Score,action,in,Größe,scenario";
+    let row = |n| {
+        let (amount, mcc) =
+            (if n == 9 { "oops".into() } else { format!("{n}.25") }, if n == 199 { 0 } else { 1 });
+        let (id, size) = (format!("aaaaaaaa-0000-4000-8000-{n:012}"), if n < 50 { "NA" } else { "4" });
+        let row = format!(
+            "{n},{id},{}000,secret{},secret@x.example,{amount},{mcc}1067,{},0.12345,buy,x,{size},{}",
+            1_772_445_600 + n * 3600,
+            n % 4,
+            n % 2 == 0,
+            n % 100 / 49
+        );
+        if n == 5 { "cut,short".to_owned() } else { row }
+    };
+    let text = generate(header, row, "");
+    assert!(!text.contains("secret") && !text.contains("aaaaaaaa"));
+    assert_contains(
+        &text,
+        &[
+            "( payment_id UUID NOT NULL, created_at TIMESTAMPTZ NOT NULL, customer_id TEXT NOT NULL,",
+            "amount DECIMAL NOT NULL, email TEXT PERSONAL, mcc TEXT, source_3ds BOOLEAN,",
+            "source_score DOUBLE PRECISION, source_action TEXT, source_in TEXT, gro_e BIGINT, --",
+            "'amount > 200'",
+            "'customer_count_1d >= 6'",
+            "label_delay = \"7d\"",
+            "not a valid DECIMAL in 1 row",
+            "1 malformed row",
+            "198 events, 102 frauds, second at 2026-03-02T11:00:00",
+        ],
+    );
+}
+
+#[test]
+fn supplies_ids_and_times_for_simulated_data() {
+    let row = |n| format!("{n},{n}.5,C{n},M{},{},0", n % 3, n / 190);
+    let text = generate("step,amount,nameOrig,nameDest,isFraud,isFlaggedFraud", row, "--label-delay 1d");
+    assert_contains(&text, &["ON COLUMN name_orig;", "(name_dest, at)", "omitted isFlaggedFraud"]);
+    assert_contains(&text, &["200 events, 10 frauds, second at 2000-01-01T01:00:00"]);
+    let text = generate("Time,V1,Amount,Class", |n| format!("{n}.0,-1e-3,{n},0"), "");
+    assert_contains(&text, &["pass --entity", "200 events, 0 frauds, second at 2000-01-01T00:00:01"]);
+}
+
+#[test]
+fn accepts_guest_payments_and_dispute_dates() {
+    let row = |n| {
+        let dispute = if n % 20 == 0 { "fraudulent,2026-04-01 00:00" } else { "," };
+        format!(
+            "ch_{n},2026-03-02 10:00,\"$1,{n:03}.50\",{},{dispute}",
+            if n < 50 { "" } else { "A@b.example" }
+        )
+    };
+    let text = generate("id,Created (UTC),Amount,Customer Email,Dispute Reason,Dispute Date (UTC)", row, "");
+    assert_contains(
+        &text,
+        &["label_time = \"Dispute Date (UTC)\"", "amount > 1200", "200 events, 10 frauds"],
+    );
+}
+
+#[test]
+fn reads_local_dates_and_amounts() {
+    let row =
+        |n| format!("{}/03/2026 10:00;{};-{n},5;{}", n % 28 + 1, n % 9, ["it's bad", "x"][n as usize % 2]);
+    let text = generate("Datum;Kunde;Betrag;Urteil", row, "--entity kunde --label Urteil");
+    assert_contains(&text, &["math.abs(betrag) > 200", "200 events, 100 frauds, second at 2026-03-02T10:00"]);
+    let text = generate("date,time,user,label", |n| format!("2026-03-02,10:30,{n},gift"), "");
+    assert_contains(&text, &["source_label TEXT", "200 events, 0 frauds, second at 2026-03-02T10:30"]);
+}
+
+#[test]
+fn errors_name_the_remedy_and_write_nothing() {
+    for (options, remedy) in [
+        ("--entity crad", "did you mean card?"),
+        ("--time day", "ambiguous; pass --time-format"),
+        ("--time status", "cannot read status as timestamps"),
+        ("--amount status", "does not hold numbers"),
+        ("--label status", "pass --fraud with any of: open"),
+        ("--label status --fraud opne", "never has the value opne"),
+        ("--label-delay 1d", "pass --label"),
+        ("--id card --entity card", "already has a role"),
+    ] {
+        let row = |n| format!("2026-03-02T10:00:00Z,03/02/2026,{n},open");
+        let (scaffold, temporary) = command("at,day,card,status", row, options);
+        assert_contains(&scaffold.run().unwrap_err().to_string(), &[remedy]);
+        assert!(!temporary.path().join("shop").exists());
+    }
+}
+
+#[test]
+fn existing_files_are_not_overwritten() {
+    let (scaffold, _temporary) = command("at,amount", |n| format!("2026-03-02,{n}"), "");
+    let schema = scaffold.directory.join("schema.sql");
+    packs::write(&scaffold.directory, &[("schema.sql", "mine")]).unwrap();
+    assert_contains(&scaffold.run().unwrap_err().to_string(), &["already exists"]);
+    assert_eq!(fs::read_to_string(schema).unwrap(), "mine");
+}

@@ -1,0 +1,118 @@
+//! End-to-end tests of computed inputs and misspelled fields.
+
+use super::{deploy, deploy_ok, kafka::read, messages::produce};
+use crate::support::{
+    Server, Settings,
+    cluster::{Cluster, run_cli},
+    files, http, line,
+};
+use serde_json::{Value as Json, json};
+
+const SCHEMA: &str = "CREATE TABLE visits (at TIMESTAMP NOT NULL, id VARCHAR(9) NOT NULL,
+    user_name VARCHAR(9), home VARCHAR(9) NOT NULL, points BIGINT); PARTITION TABLE visits ON COLUMN home;";
+
+/// Applying the expression for `id` twice would give a different result.
+const POLICY: &str = r#"policy = "Visit"
+entities = { home = "home", visitor = "user_name" }
+otherwise.action = "PASS"
+http = { path = "/visits", body = { id = "id", user_name = "user_name", code = "code" } }
+kafka = { topic = "visit_events", format = "json" }
+[event]
+table = "visits"
+time = "at"
+id = "id"
+unknown_fields = "warn"
+fields.code = "VARCHAR(20) DEFAULT 'x'"
+[event.inputs]
+id = 'id + "!"'
+user_name = 'user_name.lowerAscii()'
+home = 'code.charAt(0) + id'
+points = 'size(id) * 2'
+"#;
+
+fn pack(policy: &str) -> [(&str, &str); 2] {
+    [("schema.sql", SCHEMA), ("visit.toml", policy)]
+}
+
+fn post(server: &Server, path: &str, body: &Json) -> Json {
+    let reply = http::post(server.http, path, "application/json", &body.to_string()).unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    reply.json()
+}
+
+fn visits(server: &Server) -> Json {
+    let query = json!({ "sql": "SELECT home || user_name FROM visits ORDER BY id" });
+    post(server, "/api/v1/sql", &query)["results"][0]["rows"].clone()
+}
+
+#[test]
+fn inputs_apply_once_on_every_protocol_through_a_follower() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let leader = cluster.leader();
+    let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
+    deploy_ok(follower, "site", &pack(POLICY), None);
+    let event = |id| json!({ "id": id, "user_name": "Ann", "code": "unstored" });
+    let first = post(follower, "/visits", &event("a"));
+    for id in ["a", "b"] {
+        line::succeed(&mut follower.connect(), "Visit", &[id.into(), "ANN".into(), "unstored".into()]);
+    }
+    post(follower, "/api/v1/procedures/Visit", &json!({ "parameters": event("c") }));
+    produce(leader, "visit_events", &["a", "d"].map(|id| event(id).to_string()));
+    assert_eq!(visits(follower), json!([["ua!ann"], ["ub!ann"], ["uc!ann"], ["ud!ann"]]));
+    let stored = files::contents(&leader.data_directory());
+    assert!(stored.contains("ua!") && !stored.contains("unstored"));
+
+    let changed = POLICY.replace("* 2", "* 3");
+    let body = json!({ "files": { "schema.sql": SCHEMA, "visit.toml": changed } }).to_string();
+    let backtest = http::post(leader.http, "/api/v1/packs/site/backtest", "application/json", &body).unwrap();
+    for reply in [backtest, deploy(leader, "site", &pack(&changed), None)] {
+        assert!(reply.status == 200 && reply.body.contains("computes points differently"), "{}", reply.body);
+    }
+    assert_eq!(post(follower, "/visits", &event("a")), first);
+    run_cli(leader, &["rules", "erase", "site", "visitor", "aNN", "--keep-files"]);
+    assert_eq!(visits(leader), json!([]));
+}
+
+#[test]
+fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
+    let avro = r#"{"type": "record", "name": "V",
+        "fields": [{"name": "id", "type": "string"}, {"name": "NAME", "type": "string"}]}"#;
+    let protobuf = r#"syntax = "proto3"; message V { string id = 1; string NAME = 2; }"#;
+    for (format, schema, data) in [
+        ("json", "{}", r#"{"id": "?", "NAME": "Ann"}"#),
+        ("avro", avro, "\x02?\x06Ann"),
+        ("protobuf", protobuf, "\0\x0a\x01?\x12\x03Ann"),
+    ] {
+        let (server, policy) = (Server::start(), POLICY.replace("json", format));
+        let record = |id: &str, name: &str| {
+            let schema =
+                json!({ "schemaType": format.to_uppercase(), "schema": schema.replace("NAME", name) });
+            let number =
+                post(&server, &format!("/subjects/{name}/versions"), &schema)["id"].as_u64().unwrap();
+            format!("\0\0\0\0{}{}", char::from(number as u8), data.replace('?', id).replace("NAME", name))
+        };
+        deploy_ok(&server, "site", &pack(&policy), None);
+        produce(&server, "visit_events", &[record("a", "userName")]);
+        server.wait_for_log("userName: unknown field; did you mean user_name?");
+
+        deploy_ok(&server, "site", &pack(&policy.replace("warn", "reject")), None);
+        produce(&server, "visit_events", &[record("b", "other"), record("c", "user_name")]);
+        read(&server, "visit_events.errors", 1);
+        assert_eq!(visits(&server), json!([[null], ["xc!ann"]]), "{format}");
+        let reply = http::post(server.http, "/visits", "application/json", r#"{"id": "d", "other": 1}"#);
+        assert_eq!(reply.unwrap().status, 422);
+    }
+}
+
+#[test]
+fn response_header_names_a_misspelled_field() {
+    use std::io::{Read as _, Write as _};
+    let server = Server::start();
+    deploy_ok(&server, "site", &pack(POLICY), None);
+    let (body, mut response) = (r#"{"id": "a", "user\nname": "Ann"}"#, String::new());
+    let head = "POST /visits HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json";
+    let mut socket = std::net::TcpStream::connect(server.http).unwrap();
+    write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
+    socket.read_to_string(&mut response).unwrap();
+    assert!(response.contains(r"tollgate-warning: user\nname: unknown field; did you mean"), "{response}");
+}
