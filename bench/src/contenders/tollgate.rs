@@ -219,7 +219,7 @@ impl Tollgate {
 
     /// Deploys the pack in `directory`.
     pub(crate) fn deploy(&self, directory: &Path) -> anyhow::Result<()> {
-        self.rules(&["deploy", "--force"], directory).map(drop)
+        self.rules(&["deploy", "--force", "--skip-tests"], directory).map(drop)
     }
 
     /// Runs `tollgate rules` and returns its JSON output. `target` is a directory, a file or a pack name.
