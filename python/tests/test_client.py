@@ -56,6 +56,15 @@ class ClientTest(unittest.TestCase):
         self.assertEqual(self.client.decide("/visit", {"customer_id": 1}, idempotency_key=key).action, "PASS")
         self.assertEqual(self.visits(1), 1)
 
+    def test_retries_reuse_the_generated_key(self):
+        listener = socket.create_server(("127.0.0.1", 0))
+        proxy = f"http://127.0.0.1:{listener.getsockname()[1]}"
+        threading.Thread(target=lose_one_response, args=(listener, URLS[1])).start()
+        self.assertEqual(
+            Client([proxy, URLS[1]], timeout=30).decide("/visit", {"customer_id": 6})["earlier"], 0
+        )
+        self.assertEqual(self.visits(6), 1)
+
     def test_the_leader_dies_and_every_event_counts_once(self):
         client = Client(URLS, timeout=30, retry_for=120)
         kill = threading.Thread(

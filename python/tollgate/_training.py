@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import copy
+import itertools
 import json
 import warnings
+from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO
@@ -66,6 +70,7 @@ def save_model(model: Any, path: str | Path, X: pandas.DataFrame) -> None:
     `path` must end in `.json` or `.ubj` for XGBoost, `.txt` for LightGBM, and `.onnx` for CatBoost and
     scikit-learn. The model must have the scikit-learn interface.
     """
+    model = getattr(model, "best_estimator_", model)
     path, library = Path(path), type(model).__module__.partition(".")[0]
     suffixes = {"xgboost": [".json", ".ubj"], "lightgbm": [".txt"]}.get(library, [".onnx"])
     if path.suffix not in suffixes:
@@ -113,5 +118,40 @@ def _onnx(model: Any, X: pandas.DataFrame) -> bytes:
         inputs = [(name, types[_input_type(X[name])]([None, 1])) for name in X.columns]
     else:
         inputs = [("X", FloatTensorType([None, len(X.columns)]))]
+    model = copy.deepcopy(model)
+    for step in _estimators(model):
+        # An ONNX model receives a missing string as "", so that is the value to impute.
+        is_text_imputer = any(isinstance(value, str) for value in getattr(step, "statistics_", []))
+        if is_text_imputer and not isinstance(step.missing_values, str):
+            step.missing_values = ""
     converted = convert_sklearn(model, "model", inputs, target_opset={"": 17, "ai.onnx.ml": 3})
+    _copy_missing_branches(model, converted.graph)
     return bytes(converted.SerializeToString())
+
+
+def _estimators(value: Any) -> Iterator[Any]:
+    """Yields an estimator and all estimators that it contains."""
+    if isinstance(value, (list, tuple)):
+        for item in value:
+            yield from _estimators(item)
+    elif hasattr(value, "get_params"):
+        yield value
+        yield from _estimators(list(vars(value).values()))
+
+
+def _copy_missing_branches(model: Any, graph: Any) -> None:
+    """Sets the branch that a missing value takes at each split, which skl2onnx omits."""
+    # The graph does not name its trees, so they are matched by their structure, and then by their order.
+    branches = defaultdict(list)
+    for step in _estimators(model):
+        if hasattr(getattr(step, "tree_", None), "missing_go_to_left"):
+            structure = tuple(zip(step.tree_.feature.clip(0), step.tree_.children_right.clip(0)))
+            branches[structure].append(step.tree_.missing_go_to_left)
+    for operator in graph.node:
+        nodes = {attribute.name.removeprefix("nodes_"): attribute.ints for attribute in operator.attribute}
+        for _, tree in itertools.groupby(enumerate(nodes.get("treeids", [])), key=lambda node: node[1]):
+            indexes = [index for index, _ in tree]
+            structure = tuple((nodes["featureids"][i], nodes["falsenodeids"][i]) for i in indexes)
+            if found := branches.get(structure):
+                for index, goes_left in zip(indexes, found.pop(0)):
+                    nodes["missing_value_tracks_true"][index] = int(goes_left == 1)
