@@ -217,6 +217,9 @@ impl Builder<'_> {
 
 /// Returns an expression that merges the spellings of an entity key.
 fn normalizer(profile: &Profile, name: &str) -> Option<String> {
+    if profile.is_mostly(profile.float_integers) {
+        return Some(format!("coalesce({name}.extract(\"^(-?[0-9]+)[.]0$\"), {name})"));
+    }
     Some(match profile.rank("email ip iban")? {
         0 => format!("coalesce(email_normal(text_normal({name})), {name})"),
         1 => format!("coalesce(ip_normal({name}), {name})"),

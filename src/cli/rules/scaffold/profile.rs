@@ -43,6 +43,8 @@ pub(super) struct Profile {
     booleans: u64,
     uuids: u64,
     integers: u64,
+    /// Integers such as `7.0`, which pandas writes if a column has missing values.
+    pub(super) float_integers: u64,
     decimals: u64,
     pub(super) numbers: u64,
     /// Digits that a numeric type would not preserve, such as `007`.
@@ -160,6 +162,7 @@ impl Profile {
         self.codes += u64::from(is_padded || !is_integer && !text.contains(['.', 'e', 'E']));
         self.numbers += 1;
         self.integers += u64::from(is_integer);
+        self.float_integers += u64::from(text.strip_suffix(".0").is_some_and(|it| it.parse::<i64>().is_ok()));
         self.decimals += u64::from(is_integer || text.parse::<Decimal>().is_ok());
         self.epochs += u64::from(number >= 315_532_800.0);
         let digits = text.split_once('.').map_or(0, |(_, fraction)| fraction.len());
@@ -240,7 +243,7 @@ impl Profile {
     /// Returns the type for an ID or an entity key. It fits every value, because any string can be a key.
     pub(super) fn key_type(&self) -> Type {
         match self.value_type() {
-            Type::BigInt if self.integers == self.present => Type::BigInt,
+            Type::BigInt | Type::Float if self.integers + self.float_integers == self.present => Type::BigInt,
             Type::Uuid => Type::Uuid,
             _ => TEXT,
         }

@@ -40,9 +40,15 @@ impl Starter {
     pub(super) fn new(design: &Design, thresholds: &Thresholds) -> Starter {
         let mut fraud = design.roles.fraud.clone();
         let labels = design.roles.label.and_then(|index| design.file.columns[index].categories());
-        let is_new =
-            |it: &String| !design.roles.fraud.contains(it) && labels.is_none_or(|all| !all.contains(it));
-        fraud.extend(["fraud", "chargeback"].map(String::from).into_iter().filter(is_new));
+        // pandas writes `True` and `1.0` for labels that clients send as `true` and `1`.
+        let sent = design.roles.fraud.iter().filter_map(|it| {
+            if it.eq_ignore_ascii_case("true") { Some("true") } else { it.strip_suffix(".0") }
+        });
+        for label in sent.chain(["fraud", "chargeback"]).map(String::from) {
+            if !fraud.contains(&label) && labels.is_none_or(|all| !all.contains(&label)) {
+                fraud.push(label);
+            }
+        }
         let mut starter =
             Starter { features: Vec::new(), rules: Vec::new(), fraud, names: design.names.clone() };
         starter.feature("hour_of_day", "now.getHours()".to_owned());

@@ -113,6 +113,16 @@ fn accepts_guest_payments_and_dispute_dates() {
 }
 
 #[test]
+fn keys_and_labels_written_by_pandas_match_live_values() {
+    let row = |n: u32| {
+        let customer = if n < 20 { String::new() } else { format!("{}.0", n % 9) };
+        format!("{n},2026-03-02 10:00,{customer},{}.0,{}.0", n % 7, n / 190)
+    };
+    let text = generate("id,at,customer,shop,is_fraud", row, "--entity customer --entity shop");
+    assert_contains(&text, &["customer.extract(", "shop BIGINT", r#"["1.0", "1","#, "200 events, 10 frauds"]);
+}
+
+#[test]
 fn reads_local_dates_and_amounts() {
     let row =
         |n| format!("{}/03/2026 10:00;{};-{n},5;{}", n % 28 + 1, n % 9, ["it's bad", "x"][n as usize % 2]);
