@@ -194,7 +194,7 @@ impl Inbound<'_> {
     ) -> Result<BTreeSet<u32>, ProduceError> {
         let mut rejected: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
-        let has_tokens = reader.translating_policy.is_some_and(Policy::has_tokens);
+        let is_secret = reader.translating_policy.is_some_and(|policy| policy.event.has_unstored_fields());
         let (mut set, mut headers) = (Vec::new(), Vec::new());
         let first = records_before % limits::KAFKA_RECORDS_PER_YIELD + 1;
         let mut records = self.records.clone();
@@ -208,13 +208,13 @@ impl Inbound<'_> {
             let Some(record) = records.next_ref().transpose()? else { break };
             set.clear();
             headers.clear();
-            // If the policy tokenizes fields, a plaintext card number could appear anywhere in the record.
+            // A source field or a plaintext card number could appear anywhere in the record.
             // The key, value and headers are then not retained for a dead letter.
-            for (key, value) in record.headers.iter().filter(|_| !has_tokens) {
+            for (key, value) in record.headers.iter().filter(|_| !is_secret) {
                 ingest_batch::put(&mut headers, Some(key));
                 ingest_batch::put(&mut headers, *value);
             }
-            let (key, value) = if has_tokens { (None, None) } else { (record.key, record.value) };
+            let (key, value) = if is_secret { (None, None) } else { (record.key, record.value) };
             let offset_delta = record.offset_delta;
             let timestamp_ms = self.batch.head.time_ms(record.timestamp_delta_ms);
             let read = match reader.translating_policy {
@@ -278,7 +278,7 @@ struct RecordReader<'a> {
     /// The version of the policy whose fields `decoder` selects, if its records are Avro or Protobuf.
     decoder_policy: Option<&'a Policy>,
     policy: Option<&'a Policy>,
-    /// The policy, if records need translation because they are bank messages or have fields to tokenize.
+    /// The policy, if records need translation because they are bank messages or have unstored fields.
     translating_policy: Option<&'a Policy>,
     /// The result of checking the field names of each Avro or Protobuf record type in the batch.
     checked_types: parking_lot::Mutex<BTreeMap<Vec<u8>, Result<(), MessageError>>>,
@@ -298,7 +298,7 @@ impl<'a> RecordReader<'a> {
             return Err(ProduceError::new(ErrorCode::PolicyViolation, tokens::NO_KEY));
         }
         let translating_policy = policy.filter(|policy| {
-            policy.has_tokens()
+            policy.event.has_unstored_fields()
                 || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
         });
         Ok(RecordReader {
