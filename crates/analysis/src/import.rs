@@ -7,6 +7,7 @@
 use crate::mapping::{ColumnMapping, PastEvent, is_read};
 use bytes::Bytes;
 use std::{borrow::Cow, fmt::Write as _};
+use tollgate_cel::{NoData, budget};
 use tollgate_procedures::{
     abort::Abort,
     procedure::Procedure,
@@ -15,7 +16,10 @@ use tollgate_procedures::{
 };
 use tollgate_rules::{
     Policies, Policy, PolicyName, hex,
-    model::{ColumnSource, DecisionId, Evaluation, EventTable, NO_SCORE, OutputField, Texts, text_of},
+    model::{
+        ColumnSource, ComputedOutput, DecisionId, Evaluation, EventTable, NO_SCORE, OutputField, Texts,
+        text_of,
+    },
     runtime::{
         label_times::Horizon,
         labels, retention,
@@ -47,7 +51,9 @@ message! {
 }
 
 impl ImportedEvent {
-    pub fn new(policy: &Policy, event: PastEvent<'_>) -> ImportedEvent {
+    /// Prepares an event. Fails if a computed value does not fit its column or exceeds the budget.
+    pub fn new(policy: &Policy, event: PastEvent<'_>) -> Result<ImportedEvent, String> {
+        let computed = computed_values(policy, &event)?;
         let id =
             policy.event.id.and_then(|id| text_of(&event.values[id])).map(|id| policy.event.decision_id(&id));
         let occurrence = id.is_none().then_some(0);
@@ -62,12 +68,31 @@ impl ImportedEvent {
             columns: Cow::from(&policy.event.columns),
             observations: Cow::default(),
             evaluation: evaluation_of(policy, event.action.unwrap_or_default().into()),
-            extras: DecisionExtras::default(),
+            extras: DecisionExtras { computed, ..DecisionExtras::default() },
         };
         let (mut bytes, label) = (Vec::with_capacity(256), event.label.map(String::from));
         decision.write(&mut bytes);
-        ImportedEvent { decision: bytes.into(), id, occurrence, label, known_us: event.label_known_us }
+        Ok(ImportedEvent { decision: bytes.into(), id, occurrence, label, known_us: event.label_known_us })
     }
+}
+
+/// Returns the expression of a computed column, if it reads only the event.
+fn computable<'p>(policy: &'p Policy, source: &ColumnSource) -> Option<&'p ComputedOutput> {
+    let ColumnSource::Output(OutputField::Computed(key, _)) = source else { return None };
+    let output = policy.logic.computed.iter().find(|output| output.key == *key)?;
+    policy.logic.program.reads_only_event(output.expression).then_some(output)
+}
+
+/// Returns the key and value of each [`computable`] column.
+fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, Value)>, String> {
+    let outputs = Vec::from_iter(policy.event.column_sources.iter().filter_map(|it| computable(policy, it)));
+    if outputs.is_empty() {
+        return Ok(Vec::new());
+    }
+    let observe = || policy.logic.program.observe(&event.values, event.at_us, &NoData);
+    let observations = budget::limit(budget::EVENT_STEPS, observe).map_err(|error| error.to_string())?;
+    let values = policy.logic.values_of(outputs.into_iter(), &event.values, event.at_us, &observations);
+    values.map_err(|error| error.to_string())
 }
 
 /// Hashes an event's values. Adding or reordering columns does not change the result.
@@ -154,6 +179,7 @@ pub fn warning(
         match source {
             ColumnSource::Output(OutputField::Action) if mapping.action.is_some() => false,
             ColumnSource::Output(OutputField::Id | OutputField::At | OutputField::Value(_)) => false,
+            ColumnSource::Output(_) if computable(policy, source).is_some() => false,
             ColumnSource::Output(_) => is_read(readers, catalog, policy.event.table, *column),
             ColumnSource::Value(_) | ColumnSource::Default => false,
         }

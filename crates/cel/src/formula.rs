@@ -50,7 +50,8 @@ impl Formula {
     }
 }
 
-struct NoData;
+/// The inputs of an empty database.
+pub struct NoData;
 
 impl RuleInputs for NoData {
     fn is_known(&self, _: usize) -> bool {

@@ -103,6 +103,22 @@ impl Program {
         reads
     }
 
+    /// Returns whether an expression has the same value regardless of the stored data.
+    pub fn reads_only_event(&self, id: ExpressionId) -> bool {
+        let code = self.code();
+        let nodes = reachable(self.roots(id), |node, pending| match code.node(node) {
+            Node::Observed(query) => pending.push(code.queries[usize::from(*query)]),
+            _ => code.visit_parts(node, |part| pending.push(part)),
+        });
+        !nodes.into_iter().any(|node| {
+            use Node::{Balance, EntityColumn, Known, Listed};
+            matches!(
+                code.node(node),
+                Node::Aggregate(_) | Balance { .. } | EntityColumn { .. } | Known(_) | Listed { .. }
+            )
+        })
+    }
+
     /// Returns whether any expression reads the entity's row, ledgers or histories.
     pub fn reads_entity(&self, entity: usize) -> bool {
         self.reads().any(|(read, _)| read == entity)

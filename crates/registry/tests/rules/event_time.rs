@@ -73,7 +73,9 @@ fn contradictory_settings_are_rejected() {
 #[test]
 fn callers_cannot_move_the_windows_of_shipped_limits() {
     for name in ["bank", "bonus", "catalogue", "payments", "wallet"] {
-        for policy in database(name).registry().policies().iter().filter(|policy| policy.stores_decisions()) {
+        let policies = database(name).registry().decision_policies();
+        assert!(policies.iter().any(|policy| policy.stores_decisions()), "{name}");
+        for policy in policies.iter().filter(|policy| policy.stores_decisions()) {
             let has_windows = policy.logic.program.windows().next().is_some();
             assert!(!has_windows || !policy.event.uses_caller_time(), "{}", policy.id.full_name);
         }

@@ -140,6 +140,17 @@ fn score_formula_handles_points_limits_and_missing_values() {
 }
 
 #[test]
+fn explanation_cites_the_score_formula_if_no_rule_matched() {
+    let mut harness = Harness::new(&pack(&format!("[score]\nvalue = 'cents * 2'\n{LEVELS}"), &[]));
+    call(&mut harness, "Pay", 1, Some(40));
+    let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
+    let (decision, registry) = (StoredDecision::read(&rows[0]).unwrap(), harness.0.registry());
+    let policy = registry.policies().get("wallet", "Pay").unwrap();
+    let explained = json!(explanation::explain(&[0; 16], &decision, policy));
+    assert_eq!(explained["sentence"], "BLOCK, score 80: the score comes from cents * 2.");
+}
+
+#[test]
 fn explanation_masks_only_personal_features() {
     // A delayed rule must not keep the decision from observing the features.
     let delayed = "[alerts]\nstream = 'paid'\n[[rule]]\nname = 'later'\nwhen = 'regular'\nafter = '1h'";

@@ -185,6 +185,30 @@ fn id_reused_after_its_decision_expired_earns_points_again() {
 }
 
 #[test]
+fn self_payment_earns_no_reward_when_only_the_payee_is_normalized() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    for (wallet, payee) in [("My Wallet", "My Wallet"), ("Straße", "Straße"), ("honest", "My Wallet")] {
+        harness.0.call("Spend", (wallet, wallet, 1000, payee)).unwrap();
+    }
+    assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), ["honest"]);
+}
+
+#[test]
+fn events_sharing_an_id_give_separate_penalties() {
+    // A delayed rule keeps the policy single-partition, so wallets in other partitions can reuse an ID.
+    let mut harness = Harness::new(&wallet_with(&[
+        ("[penalties]", "[penalties]\ncrowd = { of = 'device', lasts = '7d' }"),
+        ("give = { trust = 1 }", "after = '10m'\ngive = { crowd = 1 }"),
+    ]));
+    let spend = |wallet: &String| harness.0.call("Spend", (&**wallet, "x", 1000, Value::Null, "d")).is_ok();
+    let accepted = (0..20).map(|wallet| wallet.to_string()).filter(spend).count();
+    harness.0.now_us += DAY_US;
+    harness.0.call_system(&TimersFire::default()).unwrap();
+    assert!(accepted > 1);
+    assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<String>("holder"), vec!["d"; accepted]);
+}
+
+#[test]
 fn suppression_does_not_affect_rewards() {
     let mut harness = Harness::new(&wallet_with(&[]));
     harness.suppress("w", &[]).unwrap();

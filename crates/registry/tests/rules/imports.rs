@@ -66,8 +66,9 @@ impl Shop {
         let mut values = [customer, id, live, replayed, 0].map(Value::BigInt).to_vec();
         values.insert(1, Value::Timestamp(at_us));
         let event = PastEvent { values, at_us, label: Some("fraud".into()), label_known_us, action: None };
-        let events =
-            vec![ImportedEvent::new(self.database.registry().policies().get("p", "p").unwrap(), event)];
+        let events = vec![
+            ImportedEvent::new(self.database.registry().policies().get("p", "p").unwrap(), event).unwrap(),
+        ];
         self.database.call_system(&ImportEvents { policy: self.policy.clone(), events }).unwrap().unwrap()[0]
             .status
     }
@@ -112,6 +113,16 @@ impl Shop {
         };
         Ok(json!(backtest.run(&HistorySnapshot::new(&self.database.read_snapshots()), &mut NoProgress)?))
     }
+}
+
+#[test]
+fn import_computes_the_columns_that_read_only_the_event() {
+    let settings = "columns = { twice = 'doubled', seen = 'u.e.size()' }\n[features]\ndoubled = 'id * 2'";
+    let mut pack = counting("u", "live", settings);
+    pack.files[1].1 = pack.files[1].1.replace("action", "twice BIGINT, seen BIGINT DEFAULT -1, action");
+    let mut shop = Shop::new(&pack);
+    assert_eq!(shop.import(Payment { id: 21, ..Payment::default() }, 1), Imported);
+    assert_eq!(["twice", "seen"].map(|name| shop.database.table("e").column::<i64>(name)[0]), [42, -1]);
 }
 
 #[test]

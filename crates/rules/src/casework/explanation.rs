@@ -384,7 +384,7 @@ pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> 
 
 /// Returns the reasons that support the outcome, if the stored reasons would be misleading. That happens if a
 /// matched rule does not support the outcome, or if a rule with an action has no reason. A rule without a
-/// reason is listed by name.
+/// reason is listed by name. If no rule supports the outcome, the score formula is the reason.
 fn effective_reasons(
     policy: &Policy,
     observed: &ObservedEvent<'_>,
@@ -395,7 +395,9 @@ fn effective_reasons(
     let (supporting, others): (Vec<&Rule>, _) =
         hits.iter().partition(|rule| resolution.explains_outcome(rule));
     let lacks_reason = supporting.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());
-    if others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
+    let formula = policy.logic.scoring.as_ref().and_then(|scoring| scoring.formula.as_ref());
+    let formula = formula.filter(|_| supporting.is_empty() && evaluation.score != Some(NO_SCORE));
+    if formula.is_none() && others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
         return None;
     }
     let (mut effective_reasons, mut write) = (
@@ -410,7 +412,9 @@ fn effective_reasons(
     if let Some(missing) = evaluation.reasons.iter().last().filter(|_| evaluation.score == Some(NO_SCORE)) {
         effective_reasons.push(missing);
     }
-    if effective_reasons.is_empty() {
+    if let Some(formula) = formula {
+        effective_reasons.push(&format!("the score comes from {}", formula.text));
+    } else if effective_reasons.is_empty() {
         effective_reasons.push("no matched rule requires this action");
     }
     Some(effective_reasons)

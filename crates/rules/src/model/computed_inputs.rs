@@ -107,6 +107,11 @@ impl EventTable {
         self.has_computed_inputs() || !self.tokens.is_empty()
     }
 
+    /// Returns whether messages contain values that must not be stored: source fields or numbers to tokenize.
+    pub fn has_unstored_fields(&self) -> bool {
+        !self.tokens.is_empty() || self.inputs.as_ref().is_some_and(|inputs| !inputs.sources.is_empty())
+    }
+
     /// Returns whether a field is tokenized, or is a source field of a tokenized column.
     pub(crate) fn is_secret_field(&self, field: usize) -> bool {
         self.inputs.as_ref().map_or(self.tokens.contains(&field), |it| it.secrets.contains(&it.slots[field]))

@@ -22,9 +22,9 @@ pub struct ComputedOutput {
     /// A description such as `column PAYMENTS.RISK`.
     pub(crate) destination: String,
     /// The hash of `destination`, under which decisions store the value.
-    pub(crate) key: i64,
+    pub key: i64,
     pub(crate) text: String,
-    pub(crate) expression: ExpressionId,
+    pub expression: ExpressionId,
     pub(crate) column_type: Type,
 }
 
@@ -56,6 +56,17 @@ impl RuleLogic {
         if self.computed.is_empty() {
             return Ok(Vec::new());
         }
+        self.values_of(self.computed.iter(), event, at_us, observations)
+    }
+
+    /// Works like [`RuleLogic::computed_values`] for a subset of the outputs.
+    pub fn values_of<'a>(
+        &self,
+        outputs: impl Iterator<Item = &'a ComputedOutput>,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> Result<Vec<(i64, Value)>, Abort> {
         let compute = |output: &ComputedOutput| {
             let ComputedOutput { destination, key, text, expression, column_type } = output;
             let value = self.program.value_or_null(*expression, event, at_us, observations);
@@ -68,7 +79,7 @@ impl RuleLogic {
             };
             Ok((*key, convert(&value, *column_type).map_err(error)?))
         };
-        budget::limit(budget::EVENT_STEPS / 10, || self.computed.iter().map(compute).collect())
+        budget::limit(budget::EVENT_STEPS / 10, || outputs.map(compute).collect())
             .unwrap_or_else(|error| Err(Abort::User(error.to_string())))
     }
 

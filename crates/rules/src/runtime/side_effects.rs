@@ -122,6 +122,14 @@ fn apply_one(
     match *effect {
         SideEffect::Give { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
+            // The counterpart's column can store the holder's own key in a normalized spelling.
+            let is_holder = |value: usize| {
+                let spelling = policy.event.normalizer(&policy.event.names[value]).apply(&holder);
+                text_of(&event[value]).is_some_and(|other| other == spelling)
+            };
+            if counterpart.is_some_and(is_holder) {
+                return Ok(false);
+            }
             let counterpart = counterpart.map(|value| text_of(&event[value]).unwrap_or_default());
             let entry = NewEntry {
                 id: entry_id(policy, partitions, decided, name, entity, ledger)?,
