@@ -59,6 +59,11 @@ fn inputs_apply_once_on_every_protocol_through_a_follower() {
     post(follower, "/api/v1/procedures/Visit", &json!({ "parameters": event("c") }));
     produce(leader, "visit_events", &["a", "d"].map(|id| event(id).to_string()));
     assert_eq!(visits(follower), json!([["ua!ann"], ["ub!ann"], ["uc!ann"], ["ud!ann"]]));
+    // The first record cannot be decoded, and the second conflicts with an earlier event.
+    let invalid =
+        [json!({ "code": "unstored" }), json!({ "id": "a", "user_name": "Bob", "code": "unstored" })];
+    produce(leader, "visit_events", &invalid.map(|event| event.to_string()));
+    read(leader, "visit_events.errors", 2);
     let stored = files::contents(&leader.data_directory());
     assert!(stored.contains("ua!") && !stored.contains("unstored"));
 
@@ -115,4 +120,20 @@ fn response_header_names_a_misspelled_field() {
     write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
     socket.read_to_string(&mut response).unwrap();
     assert!(response.contains(r"tollgate-warning: user\nname: unknown field; did you mean"), "{response}");
+}
+
+#[test]
+fn import_splits_large_events_and_rejects_oversized_options() {
+    let (server, path) = (Server::start(), "/api/v1/packs/site/policies/Visit/import");
+    let schema = SCHEMA.replace("user_name VARCHAR(9)", "user_name TEXT");
+    let policy = POLICY.replace(r#", visitor = "user_name""#, "");
+    let policy = policy.replace("lowerAscii()", r#"replace("a", user_name)"#);
+    deploy_ok(&server, "site", &[("schema.sql", schema.as_str()), ("visit.toml", policy.as_str())], None);
+    let rows = Vec::from_iter((0..7).map(|id| json!([id, "2026-03-02 10:00:00", "a".repeat(500)])));
+    let mut body = json!({ "columns": ["id", "at", "user_name"], "rows": rows });
+    let result = post(&server, path, &body);
+    assert_eq!(json!([result["imported"], result["duplicates"]]), json!([7, 0]), "{result}");
+    body["time_format"] = json!("%n".repeat(1000));
+    let reply = http::post(server.http, path, "application/json", &body.to_string()).unwrap();
+    assert!(reply.status == 422 && reply.body.contains("the limit is 1024 bytes"), "{}", reply.body);
 }

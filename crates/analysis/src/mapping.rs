@@ -21,6 +21,11 @@ use tollgate_schema::{
 /// The pseudocolumn that generates IDs for a file without any.
 pub const ROW_ID: &str = "#row";
 
+const COLUMNS_MAX: usize = 10_000;
+
+/// The maximum length of a column name or time format. Both can add to the cost of every row.
+const NAME_BYTES_MAX: usize = 1024;
+
 /// A row of a file, converted to an event.
 #[derive(Debug)]
 pub struct PastEvent<'r> {
@@ -70,6 +75,18 @@ pub(crate) fn is_read<'p>(
         let mut sources = crate::histories_read(policy).filter(|(_, read)| *read == table);
         sources.any(|(source, _)| policy.logic.program.reads_column(source, catalog.table(table), column))
     })
+}
+
+fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), String> {
+    if headers.len() > COLUMNS_MAX {
+        return Err(format!("the header has {} columns; the limit is {COLUMNS_MAX}", headers.len()));
+    }
+    match headers.iter().chain(&options.time_format).find(|text| text.len() > NAME_BYTES_MAX) {
+        Some(text) => Err(format!(
+            "the column name or time format '{text:.40}...' is too long; the limit is {NAME_BYTES_MAX} bytes"
+        )),
+        None => Ok(()),
+    }
 }
 
 /// A file's header while its columns are being assigned.
@@ -180,6 +197,7 @@ impl ColumnMapping {
         overrides: &ImportDefaults,
     ) -> Result<ColumnMapping, String> {
         let (event, mut options) = (&policy.event, policy.import.with(overrides));
+        check_sizes(headers, &options)?;
         let known = event.file_columns();
         if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
             let (hint, known) = (did_you_mean(name, known.iter().copied()), known.join(", "));

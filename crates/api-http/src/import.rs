@@ -18,11 +18,18 @@ use tollgate_analysis::{
     mapping::ColumnMapping,
 };
 use tollgate_node::{calls::system, security::Caller};
-use tollgate_rules::{Policy, PolicyName, formats::tokens::TokenKey, model::ImportDefaults};
+use tollgate_rules::{
+    Policy, PolicyName,
+    formats::tokens::{TokenKey, masked},
+    model::ImportDefaults,
+};
 use utoipa::ToSchema;
 
 /// Maximum number of events per transaction. The transaction blocks all partitions, so it must be short.
 const BATCH_EVENTS: usize = 200;
+
+/// The size at which a transaction takes no more events. Computed values can be much larger than the request.
+const BATCH_BYTES: usize = 1 << 20;
 
 const REQUEST_ROWS_MAX: usize = 10_000;
 
@@ -146,7 +153,7 @@ impl ImportRequest {
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
         }
-        Ok(ImportedEvent::new(policy, event))
+        ImportedEvent::new(policy, event)
     }
 }
 
@@ -166,6 +173,7 @@ pub(crate) async fn handle(
     Path(name): Path<PolicyName>,
     JsonBody(request): JsonBody<ImportRequest>,
 ) -> Result<Json<ImportResult>, ApiError> {
+    context.require_upgrade_complete("import events")?;
     budget::offload_handler().await;
     let (registry, count) = (context.router.registry(), request.rows.len());
     let (policies, catalog) = (registry.policies(), registry.catalog());
@@ -177,7 +185,8 @@ pub(crate) async fn handle(
         ));
     }
     let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
-    let mapping = mapping.map_err(|reason| ApiError::parameter("columns", reason))?;
+    // In a file without a header, the column names are the values of the first event.
+    let mapping = mapping.map_err(|reason| ApiError::parameter("columns", masked(&policy.event, reason)))?;
     let warnings =
         mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));
     let mut result = ImportResult {
@@ -185,10 +194,10 @@ pub(crate) async fn handle(
         event_columns: mapping.event_columns(),
         ..Default::default()
     };
-    let mut copies = BTreeMap::new();
-    for start in (0..count).step_by(BATCH_EVENTS) {
-        let (mut rows, mut events) = (Vec::new(), Vec::new());
-        for row in start..count.min(start + BATCH_EVENTS) {
+    let (mut copies, mut remaining) = (BTreeMap::new(), 0..count);
+    while !remaining.is_empty() {
+        let (mut rows, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
+        for row in remaining.by_ref().take(BATCH_EVENTS) {
             match request.event(row, policy, &mapping, context.router.token_key(), &mut result.warnings) {
                 Ok(mut event) => {
                     if let Some(occurrence) = &mut event.occurrence {
@@ -196,8 +205,12 @@ pub(crate) async fn handle(
                         *occurrence = request.occurrences.get(row).copied().unwrap_or(0).max(*next);
                         *next = occurrence.saturating_add(1);
                     }
+                    bytes += event.decision.len();
                     rows.push(row);
                     events.push(event);
+                    if bytes >= BATCH_BYTES {
+                        break;
+                    }
                 }
                 Err(error) => result.rejected.push(RejectedRow { row, error: format!("{error:.500}") }),
             }

@@ -523,7 +523,7 @@ impl Cluster {
 
     /// Describes the rolling upgrade in progress, if any member supports only an older cluster version than
     /// this node.
-    pub(crate) fn unfinished_upgrade(&self) -> Option<String> {
+    pub fn unfinished_upgrade(&self) -> Option<String> {
         self.report().upgrade_blocker(self.own.cluster_version)
     }
 
