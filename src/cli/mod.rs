@@ -219,6 +219,7 @@ mod tests {
             "new",
             "serve",
             "cluster init",
+            "rules new",
             "rules check",
             "rules test",
             "log",

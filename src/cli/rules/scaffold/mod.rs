@@ -1,7 +1,7 @@
 //! `tollgate rules new`, which generates a pack from a file of past events.
 //!
-//! The first pass over the file builds a `profile` of each column, from which `roles` and `design` derive the
-//! event table. The second pass measures `thresholds` for the `starter` rules. `render` produces the files.
+//! The first scan of the file builds a `profile` of each column, from which `roles` and `design` derive the
+//! event table. The second scan measures `thresholds` for the `starter` rules. `render` produces the files.
 
 mod design;
 mod names;
