@@ -728,8 +728,11 @@ fn misspelled_fraud_verdict_is_rejected() {
 
 #[test]
 fn model_diff_is_summarized() {
-    let [before, after] = ["A", "B"]
-        .map(|letter| PackDef { name: "p".into(), files: vec![("m.onnx".into(), letter.repeat(9_000))] });
+    let policy = || ("p.toml".into(), "models.m.file = 'm.onnx'".into());
+    let [before, after] = ["A", "B"].map(|letter| PackDef {
+        name: "p".into(),
+        files: vec![("m.onnx".into(), letter.repeat(9_000)), policy()],
+    });
     assert_eq!(diff::between(&before, &before), []);
     assert!(diff::between(&before, &after)[0].after.as_ref().is_some_and(|text| text.len() < 99));
 }

@@ -95,7 +95,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
     lost
 }
 
-/// Summarizes a model file by size and hash, because a line diff would be unreadable.
+/// Summarizes a model file by its hash, because a line diff would be unreadable.
 fn summary(file: &str, text: &str) -> Option<String> {
     (!text.is_empty()).then(|| format!("model {}", model_store::as_reference(file, text)))
 }
