@@ -282,7 +282,8 @@ const checks = {
     });
     await waitForText(page, "451 entries added to sanctioned_payees.");
     const uploaded = (await entriesOf("sanctioned_payees")).map(({ entry }) => entry);
-    assert.deepEqual([uploaded[0], uploaded.at(-1)], ["payee-1000", 'the "Sun", Ltd']);
+    // Entries are normalized like the pack's `payee_id`.
+    assert.deepEqual([uploaded[0], uploaded.at(-1)], ["payee-1000", 'the"sun",ltd']);
     await heading(page, "sanctioned_payees has more than 50 entries");
     await page.keyboard.press("n");
     await heading(page, "sanctioned_payees: entries after payee-1049");
