@@ -276,13 +276,16 @@ const checks = {
     await heading(page, "sanctioned_payees is empty");
     await key(page, "u");
     const payees = Array.from({ length: 450 }, (_, number) => `payee-${1000 + number},ignored\r\n`);
+    const sent = [];
+    page.on("request", (request) => sent.push(...(request.postDataJSON()?.put ?? [])));
     await submitDialog(page, {
       File: csv(`\ufeff${payees.join("")}\n"the ""Sun"", Ltd"`),
       Reason: "sanctions of March",
     });
     await waitForText(page, "451 entries added to sanctioned_payees.");
     const uploaded = (await entriesOf("sanctioned_payees")).map(({ entry }) => entry);
-    // Entries are normalized like the pack's `payee_id`.
+    assert.deepEqual([sent[0].entry, sent.at(-1).entry], ["payee-1000", 'the "Sun", Ltd']);
+    // The server normalizes entries like the pack's `payee_id`.
     assert.deepEqual([uploaded[0], uploaded.at(-1)], ["payee-1000", 'the"sun",ltd']);
     await heading(page, "sanctioned_payees has more than 50 entries");
     await page.keyboard.press("n");
