@@ -31,8 +31,11 @@ function show(url) {
   renderHeader(name);
   // Preserve the scroll position and focus when only the query string changes.
   if (currentPath !== url.pathname) {
-    main.replaceChildren();
-    if (currentPath !== null) main.focus({ preventScroll: true });
+    // On a slow start, the loading indicator stays until the first page replaces it.
+    if (currentPath !== null) {
+      main.replaceChildren();
+      main.focus({ preventScroll: true });
+    }
     scrollTo(0, 0);
     currentPath = url.pathname;
   }
