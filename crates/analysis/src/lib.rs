@@ -35,7 +35,7 @@ use tollgate_procedures::{
 };
 use tollgate_rules::{
     Policy,
-    casework::decisions::StoredRuleset,
+    deploy::deployments::StoredRuleset,
     model::{DecisionId, Ruleset, SystemTables, text_of},
     model_store::{self, ModelSet},
 };

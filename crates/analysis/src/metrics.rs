@@ -7,11 +7,10 @@ use crate::results::{
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
+use tollgate_casework::{explanation::numeric, responses::Numeric};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
-    Policy,
-    casework::{explanation::numeric, responses::Numeric},
-    hex,
+    Policy, hex,
     model::{DecisionId, iso, text_of},
     runtime::stored_decision::StoredDecision,
 };

@@ -12,6 +12,7 @@ use crate::{
 };
 use rustc_hash::FxHashMap;
 use std::collections::BTreeMap;
+use tollgate_casework::reviews;
 use tollgate_cel::Observations;
 use tollgate_procedures::{
     abort::Abort,
@@ -19,7 +20,6 @@ use tollgate_procedures::{
 };
 use tollgate_rules::{
     Policies, Policy,
-    casework::reviews,
     model::{DecisionId, Ruleset, iso},
     runtime::{stored_decision::StoredDecision, system_tables::id_of},
 };

@@ -2,7 +2,8 @@
 
 use crate::ranking::ScorePerformance;
 use serde::Serialize;
-use tollgate_rules::{casework::responses::Numeric, runtime::guards::ByRule};
+use tollgate_casework::responses::Numeric;
+use tollgate_rules::runtime::guards::ByRule;
 use utoipa::ToSchema;
 
 /// The result of a backtest.

@@ -7,6 +7,7 @@ use crate::{HttpContext, error::ApiError, schemas, volt_json};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, sync::Arc};
+use tollgate_casework::masking;
 use tollgate_config::ProxyConfig;
 use tollgate_node::{
     ports::client::ClientIdentity,
@@ -19,7 +20,7 @@ use tollgate_node::{
 };
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_registry::privileges::Permission;
-use tollgate_rules::{casework::masking, model};
+use tollgate_rules::model;
 use tollgate_schema::mask;
 
 pub(crate) const SESSION_COOKIE: &str = "tollgate_session";

@@ -13,18 +13,18 @@ use axum::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
+use tollgate_casework::{
+    links::{EntityLinks, LinksFind},
+    masking,
+    overview::CaseworkOverview,
+    responses::ReviewPage,
+    reviews::{ReviewWork, ReviewsList},
+};
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_procedures::system_call::SystemCall;
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
     Policy, PolicyName,
-    casework::{
-        links::{EntityLinks, LinksFind},
-        masking,
-        overview::CaseworkOverview,
-        responses::ReviewPage,
-        reviews::{ReviewWork, ReviewsList},
-    },
     model::ReviewState,
     runtime::{
         labels::{AMBIGUOUS, EventLabel, Label, LabelValue},

@@ -11,20 +11,19 @@ use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::sync::Arc;
+use tollgate_casework::{
+    decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, EncodedDecision},
+    explanation,
+    histories::{action_of, first_key},
+    masking,
+    responses::{DecisionExplanation, DecisionSummary},
+};
 use tollgate_engine::counters::Counters;
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_registry::Registry;
 use tollgate_rules::{
-    Policy,
-    casework::{
-        decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, EncodedDecision},
-        explanation,
-        histories::{action_of, first_key},
-        masking,
-        responses::{DecisionExplanation, DecisionSummary},
-    },
-    decision_id,
+    Policy, decision_id,
     model::{DecisionId, iso, outcome_name},
     parse_id,
     runtime::stored_decision::StoredDecision,

@@ -13,22 +13,19 @@ use crate::{
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, sync::Arc};
+use tollgate_casework::{
+    decisions::DECISIONS_MAX,
+    explanation,
+    histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
+    responses::{DecisionExplanation, DecisionSummary, EntityHistoryPage, HistoryEvent},
+};
 use tollgate_node::{
     calls::system::{self, SystemCalls},
     security::Caller,
 };
 use tollgate_procedures::{system_call::SystemCall, transaction::Outcome};
 use tollgate_registry::Registry;
-use tollgate_rules::{
-    Policy,
-    casework::{
-        decisions::DECISIONS_MAX,
-        explanation,
-        histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
-        responses::{DecisionExplanation, DecisionSummary, EntityHistoryPage, HistoryEvent},
-    },
-    model::iso,
-};
+use tollgate_rules::{Policy, model::iso};
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::{router::OpenApiRouter, routes};

@@ -28,8 +28,9 @@ use tollgate_analysis::{
     Period, RankingOptions,
     results::{BacktestResult, PackReport},
 };
+use tollgate_casework::masking;
 use tollgate_node::security::Caller;
-use tollgate_rules::{PolicyName, casework::masking};
+use tollgate_rules::PolicyName;
 use tollgate_services::rules::jobs::{
     Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
 };

@@ -7,7 +7,7 @@ use serde::{
     Serialize, Serializer,
     ser::{Error, SerializeMap, SerializeSeq},
 };
-use tollgate_rules::casework::explanation::json_of;
+use tollgate_casework::explanation::json_of;
 use tollgate_schema::{
     codec::{
         CodecError, RawParam, RowReader, TableReader, code,

@@ -19,6 +19,10 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
+use tollgate_casework::{
+    histories::{EventReader, EventReaders},
+    masking::MaskContext,
+};
 use tollgate_procedures::{
     builtin, defaults, loaders,
     procedure::Procedure,
@@ -27,13 +31,7 @@ use tollgate_procedures::{
     transaction::{RULES_MAX, RuleEvaluator},
 };
 use tollgate_rules::{
-    CompiledCatalog, PackError, Policies, Policy,
-    casework::{
-        histories::{EventReader, EventReaders},
-        masking::MaskContext,
-    },
-    compile::pack_schema,
-    deploy::conflicts::Conflict,
+    CompiledCatalog, PackError, Policies, Policy, compile::pack_schema, deploy::conflicts::Conflict,
     model_store::ModelSet,
 };
 use tollgate_schema::{
@@ -229,6 +227,7 @@ impl Registry {
             .into_iter()
             .chain(builtin::procedures())
             .chain(crate::stored_models::procedures())
+            .chain(tollgate_casework::decisions::procedures())
             .chain(tollgate_rules::system_procedures());
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
@@ -561,9 +560,10 @@ impl Registry {
         self.policies = catalog.policies();
         self.models = catalog.models().clone();
         self.token_columns = tollgate_rules::formats::tokens::columns(&self.policies, catalog);
-        let histories =
-            tollgate_rules::casework::histories::procedures(&self.policies, self.event_readers.clone());
-        let of_policies = tollgate_rules::policy_procedures(&self.policies).into_iter();
+        let histories = tollgate_casework::histories::procedures(&self.policies, self.event_readers.clone());
+        let of_policies = tollgate_rules::policy_procedures(&self.policies)
+            .into_iter()
+            .chain(tollgate_casework::policy_procedures(&self.policies));
         let of_policies = of_policies.chain([tollgate_analysis::import::procedure(&self.policies)]);
         for procedure in of_policies.chain(tollgate_analysis::system_procedures()).chain(histories) {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));

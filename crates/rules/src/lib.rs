@@ -7,13 +7,11 @@
 //! - [`formats`]: decoding of events and encoding of responses.
 //! - [`runtime`]: evaluation of an event, and the transaction that commits the decision.
 //! - [`mod@compile`]: the compiler from pack files to policies.
-//! - [`casework`]: explanations, entity histories, review queues and masking.
 //! - [`deploy`]: deployment checks and history.
 //!
 //! The crate performs no I/O and reads no clock.
 
 pub mod bundled;
-pub mod casework;
 pub mod compile;
 pub mod deploy;
 pub mod formats;
@@ -22,7 +20,6 @@ pub mod model_store;
 pub mod runtime;
 mod system_procedures;
 
-pub use casework::{exposure::Exposure, historical_pack::HistoricalPack};
 pub use compile::{
     CompiledPack, NAME_RULE, TEST_SUFFIX, compile,
     compiled_catalog::{CompiledCatalog, PackProcedures, procedures},
@@ -36,4 +33,4 @@ pub use compile::{
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use model_store::{file_bytes, model_text};
 pub use runtime::retention::DecisionRetention;
-pub use system_procedures::{policy_procedures, system_procedures};
+pub use system_procedures::{policy_procedures, system_procedures, with_policies};

@@ -1,7 +1,6 @@
 //! The system procedures of the rule engine.
 
 use crate::{
-    casework::{decisions, links, reviews},
     deploy::deployments,
     model::Policies,
     runtime::{labels, ledgers, lists, schedules, suppression, timers},
@@ -10,9 +9,9 @@ use tollgate_procedures::{
     abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
 };
 
-/// Returns the system procedures for decisions, lists and deployments.
+/// Returns the system procedures for lists and deployments.
 pub fn system_procedures() -> Vec<Procedure> {
-    decisions::procedures().into_iter().chain(lists::procedures()).chain(deployments::procedures()).collect()
+    lists::procedures().into_iter().chain(deployments::procedures()).collect()
 }
 
 /// Returns the system procedures that must be rebuilt when the deployed policies change.
@@ -25,16 +24,14 @@ pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
         with_policies(policies, ledgers::dispute),
         with_policies(policies, suppression::suppress),
         with_policies(policies, suppression::list).read_only(),
-        with_policies(policies, reviews::list).read_only(),
-        with_policies(policies, reviews::update),
         with_policies(policies, timers::fire),
         with_policies(policies, schedules::step),
         with_policies(policies, schedules::record),
-        with_policies(policies, links::find).read_only(),
     ]
 }
 
-fn with_policies<C: SystemCall>(
+/// Builds a multi-partition system procedure that has access to the deployed policies.
+pub fn with_policies<C: SystemCall>(
     policies: &Policies,
     code: impl Fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort> + Send + Sync + 'static,
 ) -> Procedure {

@@ -17,14 +17,15 @@ use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
 };
+use tollgate_casework::masking;
+use tollgate_casework::masking::has_personal_features;
 use tollgate_procedures::builtin::audit::AuditEvent;
 use tollgate_registry::{
     Registry,
     privileges::{Permission, Privileges},
     registry::ProcedureId,
 };
-use tollgate_rules::casework::masking::has_personal_features;
-use tollgate_rules::{Policy, casework::masking};
+use tollgate_rules::Policy;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::ParamReader,

@@ -3,9 +3,9 @@
 
 use super::operations::{DAY_US, Harness, MINUTE_US, spends, wallet_with};
 use rand::{Rng, SeedableRng, rngs::StdRng};
+use tollgate_casework::reviews::ReviewWork;
 use tollgate_registry::{Registry, pack_tests};
 use tollgate_rules::{
-    casework::reviews::ReviewWork,
     model::ReviewState,
     runtime::{
         labels::{EventLabel, Label},

@@ -23,6 +23,7 @@ mod warnings;
 mod windows;
 
 use std::sync::Arc;
+use tollgate_casework::explanation;
 use tollgate_registry::{
     Registry, pack_tests,
     registry::check_pack,
@@ -30,7 +31,6 @@ use tollgate_registry::{
     testing::Database,
 };
 use tollgate_rules::{
-    casework::explanation,
     compile::{costs, shadow},
     deploy::deployments,
     model,

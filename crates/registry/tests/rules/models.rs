@@ -4,11 +4,12 @@ use expect_test::expect;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, path::Path};
+use tollgate_casework::{explanation, masking};
 use tollgate_registry::{Registry, registry::check_pack, testing::Database};
-use tollgate_rules::model_text;
 use tollgate_rules::{
-    casework::{decisions::StoredRuleset, explanation, masking},
     compile::{costs, pack_schema},
+    deploy::deployments::StoredRuleset,
+    model_text,
     runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};
@@ -80,8 +81,9 @@ fn explanations(database: &Database, pack: &PackDef) -> Vec<Json> {
     let rows = database.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
     let mut decisions: Vec<_> = rows.iter().map(|bytes| StoredDecision::read(bytes).unwrap()).collect();
     decisions.sort_by_key(|decision| decision.decided_us);
-    let pack = tollgate_rules::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)
-        .unwrap();
+    let pack =
+        tollgate_casework::HistoricalPack::compile(&StoredRuleset { at_us: 0, ddl }, &decisions[0].pack)
+            .unwrap();
     let policy = &pack.into_policy_of(&decisions[0], &database.catalog()).unwrap().into();
     decisions.iter().map(|decision| json!(explanation::explain(&[0; 16], decision, policy))).collect()
 }

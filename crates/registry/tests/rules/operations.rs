@@ -5,11 +5,11 @@ use super::pack;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use tollgate_analysis::{HistorySnapshot, Progress, backtest::Backtest, report};
+use tollgate_casework::{explanation, links::LinksFind, reviews::ReviewWork};
 use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack, schema_change::SchemaChange, testing::Database};
 use tollgate_rules::{
     PolicyName,
-    casework::{explanation, links::LinksFind, reviews::ReviewWork},
     compile::shadow,
     deploy::{change_warnings, diff},
     model::{Guard, ReviewState},

@@ -2,9 +2,7 @@
 //! two-person approval are based on it.
 
 use crate::{
-    TEST_SUFFIX,
-    casework::decisions::StoredRuleset,
-    is_attachment,
+    TEST_SUFFIX, is_attachment,
     model::{Guard, Ruleset, SystemTables, clip, iso},
     ruleset,
     runtime::{
@@ -313,6 +311,15 @@ pub fn proposals_of_others<'h>(
         }
     }
     proposals
+}
+
+message! {
+    /// A deployed ruleset, stored as the DDL of its catalog.
+    struct StoredRuleset {
+        /// The time of the first deployment, in microseconds since the Unix epoch.
+        at_us: i64,
+        ddl: String,
+    }
 }
 
 impl StoredRuleset {

@@ -9,7 +9,6 @@
 //! They run when rules are checked, but not at startup or when a table is added.
 
 use crate::{
-    casework::masking,
     compile::{
         self, decision_table,
         definition::{LevelDefinition, PolicyDefinition},
@@ -42,7 +41,13 @@ const ACTIONS_MAX: usize = 100;
 type SourceLocation<'a> = (&'a str, &'a str, usize);
 
 /// Returns the lint warnings for a pack. `policies` is the result of compiling it against `catalog`.
-pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Diagnostic> {
+/// `privacy_lints` returns the warnings about personal data that a policy would leak.
+pub fn find<W: IntoIterator<Item = String>>(
+    catalog: &Catalog,
+    pack: &PackDef,
+    policies: &[Arc<Policy>],
+    privacy_lints: fn(&Policy, &Catalog) -> W,
+) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
         let name = &definition.policy;
@@ -55,7 +60,7 @@ pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<
             for (action, message) in lint_spelling(policy, &definition) {
                 warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
             }
-            let privacy_warnings = masking::warnings(policy, catalog).into_iter();
+            let privacy_warnings = privacy_lints(policy, catalog).into_iter();
             for message in
                 privacy_warnings.chain(lint_events(catalog, policy, policies)).chain(lint_points(policy))
             {

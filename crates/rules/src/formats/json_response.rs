@@ -105,7 +105,7 @@ pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
 }
 
 /// Returns an event's features as a JSON object.
-pub(crate) fn features(
+pub fn features(
     logic: &RuleLogic,
     event: &[Value],
     at_us: i64,

@@ -32,10 +32,10 @@ pub struct Evaluation<'a> {
 }
 
 /// An event and the stored values that the rules read for it.
-pub(crate) struct ObservedEvent<'a> {
-    pub(crate) event: &'a [Value],
-    pub(crate) at_us: i64,
-    pub(crate) observations: &'a Observations,
+pub struct ObservedEvent<'a> {
+    pub event: &'a [Value],
+    pub at_us: i64,
+    pub observations: &'a Observations,
 }
 
 /// Returns the display name of an outcome.

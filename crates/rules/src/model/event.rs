@@ -56,7 +56,7 @@ pub struct EventTable {
     /// The index of the amount that reports sum.
     pub money: Option<usize>,
     /// The table's column names, parallel to `column_sources`.
-    pub(crate) column_names: Vec<String>,
+    pub column_names: Vec<String>,
     pub column_sources: Vec<ColumnSource>,
     /// The values that default to the decision time: the timestamp and each DEFAULT NOW column.
     pub(crate) now_values: Vec<usize>,

@@ -84,7 +84,7 @@ impl RuleLogic {
     }
 
     /// Returns the source text of a computed output.
-    pub(crate) fn computed_text(&self, key: i64) -> Option<&str> {
+    pub fn computed_text(&self, key: i64) -> Option<&str> {
         self.computed.iter().find(|output| output.key == key).map(|output| output.text.as_str())
     }
 

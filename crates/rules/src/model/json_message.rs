@@ -1,6 +1,7 @@
 //! JSON encoding for the results of system procedures that the HTTP API returns unchanged.
 
 /// Implements `Message` for serde types by encoding them as JSON text.
+#[macro_export]
 macro_rules! json_message {
     ($($type:ty),+) => {$(
         impl tollgate_procedures::system_call::Message for $type {
@@ -15,4 +16,4 @@ macro_rules! json_message {
     )+};
 }
 
-pub(crate) use json_message;
+pub use json_message;

@@ -17,15 +17,15 @@ pub struct RuleLogic {
     pub program: Program,
     pub features: Vec<Feature>,
     pub computed: Vec<ComputedOutput>,
-    pub(crate) scoring: Option<Scoring>,
+    pub scoring: Option<Scoring>,
     /// The action when no rule with an action matches, or no score can be computed.
-    pub(crate) otherwise: String,
+    pub otherwise: String,
     /// The action returned when the caller's deadline has passed.
     pub(crate) past_deadline: String,
     /// The outcome of each action.
     pub(crate) actions: Vec<(String, Outcome)>,
     /// The names and source texts of `[let]` definitions, features and models.
-    pub(crate) lets: Vec<(String, String)>,
+    pub lets: Vec<(String, String)>,
     /// The side effects when no rule matches.
     pub(crate) otherwise_side_effects: Vec<SideEffect>,
 }

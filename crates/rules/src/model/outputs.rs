@@ -13,11 +13,11 @@ pub struct Outputs {
     /// The stream that receives alerts, and the sources of its columns.
     pub alerts: Option<(TableId, Vec<ColumnSource>)>,
     /// Whether to alert when a late event would have changed an earlier decision.
-    pub(crate) alerts_if_late: bool,
+    pub alerts_if_late: bool,
     /// The daily review capacity, or `None` if the policy has no review queue.
     pub reviews_per_day: Option<u32>,
     /// The time from a decision until its review is due.
-    pub(crate) review_within_us: i64,
+    pub review_within_us: i64,
 }
 
 impl Outputs {

@@ -14,15 +14,15 @@ pub struct Rule {
     pub points: i64,
     pub action: Option<String>,
     pub advise: Option<String>,
-    pub(crate) condition: ExpressionId,
+    pub condition: ExpressionId,
     pub reason: Option<ExpressionId>,
     pub customer: Option<ExpressionId>,
     pub severity: Option<ExpressionId>,
     /// The index of its scoring group.
-    pub(crate) group: Option<usize>,
+    pub group: Option<usize>,
     /// The index of the first-hit decision table that contains this rule, if any.
-    pub(crate) first_hit_table: Option<usize>,
-    pub(crate) precedence: Precedence,
+    pub first_hit_table: Option<usize>,
+    pub precedence: Precedence,
     pub(crate) side_effects: Vec<SideEffect>,
     pub guard: Option<Guard>,
 }
@@ -31,7 +31,7 @@ impl Rule {
     /// Returns whichever of `current` and `next` determines the action. Folding this over the matched rules
     /// yields the first rule with the highest precedence among those that have an action.
     #[inline(always)]
-    pub(crate) fn deciding<'r>(current: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
+    pub fn deciding<'r>(current: Option<&'r Rule>, next: &'r Rule) -> Option<&'r Rule> {
         let wins = next.action.is_some() && current.is_none_or(|other| other.precedence < next.precedence);
         if wins { Some(next) } else { current }
     }
@@ -54,7 +54,7 @@ impl Rule {
 /// The precedence of a rule's action, in ascending order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Precedence {
+pub enum Precedence {
     #[default]
     Plain,
     /// Overrides plain rules and the score.

@@ -12,9 +12,9 @@ pub(crate) const GROUPS_MAX: usize = 32;
 
 /// The compiled `[score]` section and levels of a policy.
 #[derive(Debug)]
-pub(crate) struct Scoring {
+pub struct Scoring {
     /// The name of each group and the cap on the total points of its rules.
-    pub(crate) groups: Vec<(String, i64)>,
+    pub groups: Vec<(String, i64)>,
     /// The score for each point total, starting at `points_min`.
     pub(crate) scores: Vec<i16>,
     pub(crate) points_min: i64,
@@ -23,15 +23,15 @@ pub(crate) struct Scoring {
     /// The levels in descending order of threshold.
     pub(crate) levels: Vec<Level>,
     /// If set, `scores` applies only to events for which the formula has no value.
-    pub(crate) formula: Option<ScoreFormula>,
+    pub formula: Option<ScoreFormula>,
 }
 
 /// A `value` in `[score]` that depends on more than the points.
 #[derive(Debug)]
-pub(crate) struct ScoreFormula {
-    pub(crate) text: String,
+pub struct ScoreFormula {
+    pub text: String,
     pub(crate) expression: ExpressionId,
-    pub(crate) uses_points: bool,
+    pub uses_points: bool,
 }
 
 impl ScoreFormula {
@@ -68,15 +68,15 @@ impl ScoreFormula {
 }
 
 #[derive(Debug)]
-pub(crate) struct Level {
+pub struct Level {
     pub(crate) from: i64,
-    pub(crate) level: String,
-    pub(crate) action: String,
+    pub level: String,
+    pub action: String,
 }
 
 impl Scoring {
     /// Returns the total points of the matched rules, with each group capped.
-    pub(crate) fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
+    pub fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
         let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
         for rule in hits {
             match rule.group {
@@ -88,12 +88,12 @@ impl Scoring {
         points.saturating_add(grouped)
     }
 
-    pub(crate) fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
+    pub fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
         // Packs deployed by earlier releases may have a group with a negative cap.
         self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
     }
 
-    pub(crate) fn level(&self, score: i64) -> &Level {
+    pub fn level(&self, score: i64) -> &Level {
         let reached = self.levels.iter().find(|level| score >= level.from);
         reached.or(self.levels.last()).expect("a score has levels")
     }

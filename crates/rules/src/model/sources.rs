@@ -52,11 +52,7 @@ pub struct EntityPath {
 
 impl EntityPath {
     /// Returns the histories that a program reads. `number` is the entity's index.
-    pub(crate) fn histories_read(
-        &self,
-        number: usize,
-        program: &Program,
-    ) -> impl Iterator<Item = &HistoryPath> {
+    pub fn histories_read(&self, number: usize, program: &Program) -> impl Iterator<Item = &HistoryPath> {
         let histories = self.histories.iter().enumerate();
         histories.filter(move |(history, _)| program.reads_history(number, *history)).map(|(_, path)| path)
     }
@@ -171,15 +167,15 @@ pub enum LedgerKind {
 #[derive(Clone, Debug)]
 pub struct Ledger {
     pub(crate) table: TableId,
-    pub(crate) name: String,
+    pub name: String,
     /// `pack.name`, as stored in rows.
     pub full_name: String,
-    pub(crate) entity: String,
-    pub(crate) kind: LedgerKind,
-    pub(crate) duration_us: i64,
+    pub entity: String,
+    pub kind: LedgerKind,
+    pub duration_us: i64,
     /// Whether an entry's points decay linearly to zero over its lifetime.
-    pub(crate) decays: bool,
-    pub(crate) max_points: i64,
+    pub decays: bool,
+    pub max_points: i64,
     pub(crate) max_points_per_day: Option<i64>,
     pub(crate) counterpart: Option<String>,
 }

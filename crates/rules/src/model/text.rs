@@ -32,7 +32,7 @@ pub(crate) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Op
 
 /// Truncates a string to the width of system table columns, so that a long reason cannot fail a decision.
 #[inline]
-pub(crate) fn clip(text: &str) -> &str {
+pub fn clip(text: &str) -> &str {
     &text[..text.floor_char_boundary(1024)]
 }
 
@@ -46,7 +46,7 @@ pub fn iso(micros: i64) -> String {
 }
 
 /// Returns the words of an expression that could be identifiers.
-pub(crate) fn words(text: &str) -> impl Iterator<Item = &str> {
+pub fn words(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_alphanumeric() && c != '_')
 }
 

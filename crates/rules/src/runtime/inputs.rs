@@ -21,7 +21,7 @@ pub struct Stores<'a> {
     pub(crate) home: &'a Store,
     /// All partitions, or empty in a single-partition transaction.
     pub(crate) all: &'a [&'a Store],
-    pub(crate) now_us: i64,
+    pub now_us: i64,
     /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
     pub(crate) checkpoint: Checkpoint<'a>,
 }
@@ -29,7 +29,7 @@ pub struct Stores<'a> {
 impl<'a> Stores<'a> {
     /// Returns the stores of a single-partition transaction.
     #[inline(always)]
-    pub(crate) fn of(tx: &'a Tx<'_>) -> Stores<'a> {
+    pub fn of(tx: &'a Tx<'_>) -> Stores<'a> {
         Stores { home: tx.store(), all: &[], now_us: tx.now_us(), checkpoint: tx.checkpoint() }
     }
 

@@ -196,7 +196,7 @@ pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort>
 }
 
 /// Returns the value of a label column in the event's row, unless it is NULL or the column default.
-pub(crate) fn label_of(
+pub fn label_of(
     event_table: &EventTable,
     sources: &DataSources,
     store: &Store,
@@ -261,7 +261,7 @@ fn apply_label(
 }
 
 /// Labels an event in one partition. Returns whether the event exists there.
-pub(crate) fn label_in(
+pub fn label_in(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
     partition: usize,

@@ -17,7 +17,7 @@ pub mod ledgers;
 pub mod lists;
 pub mod output_rows;
 mod overflow;
-pub(crate) mod precedence;
+pub mod precedence;
 pub mod retention;
 pub mod schedules;
 pub mod side_effects;

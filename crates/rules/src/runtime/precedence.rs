@@ -8,7 +8,7 @@ use tollgate_procedures::transaction::Outcome;
 
 /// The properties of a decision that determine which rules were overridden.
 #[derive(Clone, Copy)]
-pub(crate) struct Resolution<'a> {
+pub struct Resolution<'a> {
     logic: &'a RuleLogic,
     outcome: Outcome,
     /// The highest precedence among the matched rules.
@@ -17,13 +17,13 @@ pub(crate) struct Resolution<'a> {
 
 impl Resolution<'_> {
     /// Returns whether a matched rule was overruled or waived.
-    pub(crate) fn is_overridden(self, rule: &Rule) -> bool {
+    pub fn is_overridden(self, rule: &Rule) -> bool {
         self.is_overruled(rule) || self.outcome == Outcome::Accept && self.is_waived(rule)
     }
 
     /// Returns whether a rule can be cited as a reason for the outcome. Only adverse rules can explain a
     /// decline.
-    pub(crate) fn explains_outcome(self, rule: &Rule) -> bool {
+    pub fn explains_outcome(self, rule: &Rule) -> bool {
         !self.is_overridden(rule) && (self.outcome == Outcome::Accept || self.logic.is_adverse(rule))
     }
 
@@ -48,7 +48,7 @@ impl Resolution<'_> {
 }
 
 /// Returns the resolution for a decision with the given matched rules and outcome.
-pub(crate) fn resolve<'p, 'r>(
+pub fn resolve<'p, 'r>(
     logic: &'p RuleLogic,
     hits: impl Iterator<Item = &'r Rule>,
     outcome: Outcome,

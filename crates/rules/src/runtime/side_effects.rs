@@ -76,7 +76,7 @@ fn select_effects<'p>(
 
 /// Describes each side effect in a sentence. Points are shown before capping, because the decision does not
 /// record the capped amount.
-pub(crate) fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
+pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]) -> Vec<String> {
     let describe_one = |(rule, effect): (Option<&Rule>, &SideEffect)| {
         let key = text_of(&event[effect.key(&policy.sources.entities)])?;
         let description = match effect {

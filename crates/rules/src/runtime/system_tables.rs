@@ -57,11 +57,7 @@ impl SystemTables {
         })
     }
 
-    pub(crate) fn decision(
-        &self,
-        store: &Store,
-        id: &DecisionId,
-    ) -> Result<Option<StoredDecision<'static>>, Abort> {
+    pub fn decision(&self, store: &Store, id: &DecisionId) -> Result<Option<StoredDecision<'static>>, Abort> {
         let table = self.table_id(TollgateDecisions::ID);
         let Some(row) = IndexKey::of(id).find(store, table) else { return Ok(None) };
         Ok(Some(StoredDecision::read(TollgateDecisionsRef::from(row).decision())?.into_owned()))
@@ -125,11 +121,11 @@ impl<'a, 's> Partitions<'a, 's> {
 
     /// Returns the stores for evaluating an event in partition `home`. `all` must come from
     /// [`Partitions::stores`].
-    pub(crate) fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
+    pub fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
         Stores { home: all[home], all, now_us: self.now_us, checkpoint: self.checkpoint }
     }
 
-    pub(crate) fn stores(&self) -> Vec<&Store> {
+    pub fn stores(&self) -> Vec<&Store> {
         self.stores.iter().map(|store| &**store).collect()
     }
 
@@ -148,10 +144,10 @@ impl<'a, 's> Partitions<'a, 's> {
 }
 
 /// An encoded prefix of an index key.
-pub(crate) struct IndexKey(Vec<u8>);
+pub struct IndexKey(Vec<u8>);
 
 impl IndexKey {
-    pub(crate) fn of(text: impl AsRef<[u8]>) -> IndexKey {
+    pub fn of(text: impl AsRef<[u8]>) -> IndexKey {
         IndexKey(Vec::with_capacity(64)).text(text)
     }
 
@@ -160,7 +156,7 @@ impl IndexKey {
         self
     }
 
-    pub(crate) fn state(mut self, state: i8) -> IndexKey {
+    pub fn state(mut self, state: i8) -> IndexKey {
         key::push_integer(state.into(), Type::TinyInt, &mut self.0);
         self
     }
@@ -171,7 +167,7 @@ impl IndexKey {
     }
 
     /// Returns the rows with this prefix whose next column, a TIMESTAMP or BIGINT, is greater than `after`.
-    pub(crate) fn rows(
+    pub fn rows(
         mut self,
         store: &Store,
         table: TableId,

@@ -3,6 +3,7 @@
 
 use super::{RulesService, conflict::WorkingCopy, pack_tests};
 use std::sync::Arc;
+use tollgate_casework::decisions::RulesetFind;
 use tollgate_node::{
     calls::{
         models,
@@ -16,7 +17,6 @@ use tollgate_registry::{
 };
 use tollgate_rules::{
     Policies, Policy, TEST_SUFFIX,
-    casework::decisions::RulesetFind,
     compile::shadow,
     deploy::{
         change_warnings,

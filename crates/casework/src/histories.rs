@@ -5,8 +5,19 @@
 //! storing its event. Instead, an [`EventReader`] derives the outcome from the event's row. The reasons come
 //! from reevaluating the event with the active rules against the preceding rows.
 
-use super::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
-use crate::{
+use crate::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
+use bytes::Bytes;
+use serde_json::Value as Json;
+use std::{cell::Cell, cmp::Reverse, collections::BTreeMap, ptr, sync::Arc};
+use tollgate_cel::RuleInputs;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::TollgateDecisions,
+    procedure::Procedure,
+    system_call::{SystemCall, message, system_call},
+    transaction::{Outcome, Tx},
+};
+use tollgate_rules::{
     model::{
         ColumnSource, DataSources, DecisionId, Evaluation, EventTable, OutputField, Policies, Policy,
         PolicyName, Texts, hex, parse_id,
@@ -18,17 +29,6 @@ use crate::{
         stored_decision::{DecisionExtras, StoredDecision},
         system_tables::id_of,
     },
-};
-use bytes::Bytes;
-use serde_json::Value as Json;
-use std::{cell::Cell, cmp::Reverse, collections::BTreeMap, ptr, sync::Arc};
-use tollgate_cel::RuleInputs;
-use tollgate_procedures::{
-    abort::Abort,
-    builtin::tables::TollgateDecisions,
-    procedure::Procedure,
-    system_call::{SystemCall, message, system_call},
-    transaction::{Outcome, Tx},
 };
 use tollgate_schema::{
     catalog::{TableKind, TableOrganization},

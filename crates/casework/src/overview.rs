@@ -1,8 +1,8 @@
 //! Lists the review queues, ledgers and lists, for analysts who lack permission to read the rules.
 
-use crate::model::{LedgerKind, Matching, Policies};
 use serde::Serialize;
 use std::collections::BTreeMap;
+use tollgate_rules::model::{LedgerKind, Matching, Policies};
 use utoipa::ToSchema;
 
 /// The review queues, ledgers and lists that the active packs declare.

@@ -1,8 +1,10 @@
 //! Recompiles the pack version that made a decision, against the tables of that time. Explanations use it to
 //! reevaluate the decision, and masking uses it to determine which values its messages expose.
 
-use super::{decisions::StoredRuleset, explanation, exposure::Exposure};
-use crate::{Policy, compile, runtime::stored_decision::StoredDecision};
+use crate::{explanation, exposure::Exposure};
+use tollgate_rules::{
+    Policy, compile, deploy::deployments::StoredRuleset, runtime::stored_decision::StoredDecision,
+};
 use tollgate_schema::{catalog::Catalog, ddl};
 
 /// An earlier version of a pack. It is as large as an active pack and should not be retained.

@@ -1,8 +1,8 @@
 //! Tracks which outputs of a policy derive from `PERSONAL` columns. The analysis uses only names, so it is
 //! small and immutable and can be cached for every historical ruleset.
 
-use crate::model::{ColumnSource, OutputField, Policy, Ruleset, words};
 use std::collections::BTreeSet;
+use tollgate_rules::model::{ColumnSource, OutputField, Policy, Ruleset, words};
 use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
 /// A set of lowercase names.

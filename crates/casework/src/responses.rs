@@ -3,9 +3,9 @@
 //! [`super::masking`] finds personal values by their serialized field names, so review it when you add or
 //! rename a field. It replaces those values with strings, which the field's type must be able to hold.
 
-use crate::model::{ReviewState, json_message};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Number, Value};
+use tollgate_rules::model::{ReviewState, json_message};
 use utoipa::ToSchema;
 
 /// A number. It is a string if it is masked, or if a double-precision number would lose digits.

@@ -4,7 +4,7 @@
 //! the decision. It is therefore unaffected by later changes to rules, lists and histories. An explanation
 //! changes only if a new release changes the behavior of a built-in function.
 
-use super::{
+use crate::{
     decisions::EncodedRow,
     histories::{EntityHistory, PastEvent},
     responses::{
@@ -13,7 +13,14 @@ use super::{
         RuleExplanation, ShadowDecision,
     },
 };
-use crate::{
+use serde_json::{Map, Value as Json, value::RawValue};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use tollgate_cel::{Observations, Part, Truth, budget};
+use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::{
     formats::json_response::{self, write_value},
     model::{
         ColumnSource, DecisionId, Evaluation, Level, NO_SCORE, ObservedEvent, OutputField, Policy, Rule,
@@ -25,13 +32,6 @@ use crate::{
         stored_decision::{DecisionExtras, StoredDecision},
     },
 };
-use serde_json::{Map, Value as Json, value::RawValue};
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
-use tollgate_cel::{Observations, Part, Truth, budget};
-use tollgate_procedures::transaction::Outcome;
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     record::decode_row,

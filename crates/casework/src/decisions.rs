@@ -1,6 +1,5 @@
 //! System procedures that look up stored decisions and rulesets.
 
-use crate::model::DecisionId;
 use bytes::Bytes;
 use std::ops::{Bound, Range};
 use tollgate_procedures::{
@@ -10,6 +9,7 @@ use tollgate_procedures::{
     system_call::{message, system_call},
     transaction::Tx,
 };
+use tollgate_rules::{deploy::deployments::StoredRuleset, model::DecisionId};
 use tollgate_schema::{catalog::TableId, row::RowRef, types::Type};
 use tollgate_storage::{Store, key, typed::Access};
 
@@ -57,17 +57,8 @@ message! {
     /// A decision in storage format, with its ID.
     struct EncodedDecision {
         id: DecisionId,
-        /// See [`StoredDecision::read`](crate::runtime::stored_decision::StoredDecision::read).
+        /// See [`StoredDecision::read`](tollgate_rules::runtime::stored_decision::StoredDecision::read).
         decision: Bytes,
-    }
-}
-
-message! {
-    /// A deployed ruleset, stored as the DDL of its catalog.
-    struct StoredRuleset {
-        /// The time of the first deployment, in microseconds since the Unix epoch.
-        at_us: i64,
-        ddl: String,
     }
 }
 
@@ -78,7 +69,7 @@ const BY_TIME: usize = 0;
 pub const DECISIONS_MAX: usize = 1000;
 
 /// Returns the system procedures that read decisions.
-pub(crate) fn procedures() -> Vec<Procedure> {
+pub fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system(find).read_only(),
         Procedure::system(latest).read_only(),

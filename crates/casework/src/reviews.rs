@@ -1,16 +1,9 @@
 //! The manual review queue. A review is open, claimed by one reviewer, or closed with a verdict. The verdict
 //! becomes the event's label unless the event already has one.
 
-use super::{
+use crate::{
     explanation,
     responses::{Review, ReviewPage},
-};
-use crate::{
-    model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
-    runtime::{
-        labels,
-        system_tables::{IndexKey, Partitions, id_of},
-    },
 };
 use std::sync::Arc;
 use tollgate_procedures::{
@@ -18,6 +11,13 @@ use tollgate_procedures::{
     builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
     system_call::system_call,
     transaction::MultiTx,
+};
+use tollgate_rules::{
+    model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
+    runtime::{
+        labels,
+        system_tables::{IndexKey, Partitions, id_of},
+    },
 };
 use tollgate_schema::suggest::nearest;
 use tollgate_storage::typed::Access;

@@ -1,13 +1,13 @@
 //! Finds linked entities, such as the accounts that share a device with a given account, up to two hops away.
 
-use crate::{
-    model::{DataSources, Policies, Policy, PolicyId, PolicyName, json_message, text_of},
-    runtime::{inputs::StoreInputs, system_tables::Partitions},
-};
 use rustc_hash::FxHashSet;
 use serde::{Deserialize, Serialize};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::MultiTx};
+use tollgate_rules::{
+    model::{DataSources, Policies, Policy, PolicyId, PolicyName, json_message, text_of},
+    runtime::{inputs::StoreInputs, system_tables::Partitions},
+};
 use tollgate_schema::{
     catalog::{TableKind, TableOrganization},
     record::column_value,

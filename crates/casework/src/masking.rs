@@ -3,17 +3,17 @@
 //! Masking operates on the JSON of decisions, explanations, histories, and ledger and list entries. Each
 //! decision is masked according to the [`Exposure`] of the ruleset that made it.
 
-use super::{
+use crate::{
     exposure::{Exposure, PersonalNames, tables_of},
     histories::EventReaders,
 };
-use crate::{
+use serde_json::{Map, Value as Json};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
+use tollgate_rules::{
     Policies,
     model::{ColumnSource, OutputField, Policy, Ruleset},
     runtime::lists,
 };
-use serde_json::{Map, Value as Json};
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     mask::{self, STARS},
@@ -24,7 +24,7 @@ fn has_personal_column(table: &TableDef) -> bool {
 }
 
 /// Returns warnings about personal data that a policy would leak.
-pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
+pub fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.column_sources));
     let decision_outputs = event
         .into_iter()
