@@ -118,7 +118,7 @@ CREATE TABLE TOLLGATE_DECISIONS (
 ) USING TTL 1 SECONDS ON COLUMN EXPIRES;
 CREATE INDEX TOLLGATE_DECISIONS_IN_ORDER ON TOLLGATE_DECISIONS (AT);
 
--- Entries of the lists used by rules. Replicated to every partition. The entry '' records that a list exists.
+-- Entries of the lists used by rules. Stored in partition 0. The entry '' records that a list exists.
 CREATE TABLE TOLLGATE_LISTS (
   LIST           VARCHAR(128 BYTES)  NOT NULL,
   ENTRY          VARCHAR(1024 BYTES) NOT NULL,

@@ -72,6 +72,8 @@ pub struct TableDef {
     /// Expression indexes and partial indexes, sorted by name.
     pub expression_indexes: Vec<ExpressionIndex>,
     pub ttl: Option<Ttl>,
+    /// Whether the table is declared `TIERED`, which lets the rows of a history table move to disk.
+    pub tiered: bool,
 }
 
 /// The kind of relation that a [`TableDef`] describes.
@@ -453,6 +455,7 @@ impl TableDef {
             indexes: Vec::new(),
             expression_indexes: Vec::new(),
             ttl: None,
+            tiered: false,
         }
     }
 

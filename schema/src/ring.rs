@@ -96,12 +96,10 @@ impl Ring {
         }
     }
 
+    /// Returns the partition of a key's hash.
     #[inline]
-    fn partition_of_token(&self, token: i32) -> u16 {
-        // Tokens are evenly spaced, so a division finds the slot. Hashes past the last token use the last
-        // slot.
-        let slot = (token as u32 ^ 0x8000_0000) / DISTANCE;
-        let slot = (slot as usize).min(TOKENS - 1);
+    pub fn partition_of_token(&self, token: i32) -> u16 {
+        let slot = slot_of(token);
         self.runs[slot / RUN].map_or_else(|| self.slots[slot], u16::from)
     }
 
@@ -155,6 +153,23 @@ impl Ring {
         }
         found.into_iter().map(|key| key.expect("a key was found for every partition")).collect()
     }
+}
+
+#[inline]
+fn slot_of(token: i32) -> usize {
+    // Tokens are evenly spaced, so a division finds the slot. Hashes past the last token use the last slot.
+    (((token as u32 ^ 0x8000_0000) / DISTANCE) as usize).min(TOKENS - 1)
+}
+
+/// Returns the first token of the slot that contains a partitioning key. It determines the key's partition
+/// for any partition count, but is too coarse to identify the key.
+pub fn slot_token(key: &Value) -> Option<i32> {
+    let token = match key {
+        Value::Varchar(text) => token_of_bytes(text.as_bytes()),
+        Value::Varbinary(bytes) => token_of_bytes(bytes),
+        number => token_of_int(number.as_integer()?),
+    };
+    Some(token_at(slot_of(token)))
 }
 
 fn token_at(slot: usize) -> i32 {

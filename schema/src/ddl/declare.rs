@@ -12,7 +12,7 @@ use super::{
     render::{create_topic_key, is_exported, non_table_objects, table_text, table_text_with_indexes},
     statement::{Column, CreateTable, Name, Statement},
 };
-use crate::catalog::{Catalog, TableDef, TableKind, TopicDef, TopicSource, Ttl};
+use crate::catalog::{Catalog, TableDef, TableKind, TableOrganization, TopicDef, TopicSource, Ttl};
 
 /// The canonical DDL of each object, keyed by kind and name, such as `table CARDS`.
 pub type Declarations = BTreeMap<String, String>;
@@ -126,9 +126,22 @@ pub fn declare_except(
     Ok(builder.finish())
 }
 
-/// Returns warnings about possibly unintended effects of a schema change: moved columns and shorter TTLs.
+/// Returns warnings about possibly unintended effects of a schema change.
 pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
-    moved_columns(before, after).chain(shorter_ttls(before, after))
+    moved_columns(before, after).chain(shorter_ttls(before, after)).chain(ineffective_tiering(after))
+}
+
+/// Warns about `TIERED` tables that are not history tables. A later index can still make them one.
+fn ineffective_tiering(catalog: &Catalog) -> impl Iterator<Item = String> {
+    let is_history =
+        |table: &TableDef| matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
+    catalog.tables.iter().filter(move |table| table.tiered && !is_history(table)).map(|table| {
+        format!(
+            "{} is declared TIERED but stays in memory: it must have no primary key, and an index that \
+             starts with its partitioning column and a TIMESTAMP column",
+            table.name
+        )
+    })
 }
 
 /// Warns about new or shortened TTLs, because a mistyped TTL deletes rows irreversibly.
@@ -173,6 +186,9 @@ fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef
     let ttl = |table: &TableDef| {
         table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
     };
+    if earlier.tiered == now.tiered {
+        new.tiered = present.tiered;
+    }
     if ttl(earlier) == ttl(now) {
         new.ttl.clone_from(&present.ttl);
     }

@@ -178,6 +178,9 @@ impl Plan<'_> {
                 self.drop(object, format!("{alter} ALTER COLUMN {} SET NOT PERSONAL", column.name));
             }
         }
+        if old.tiered != new.tiered {
+            self.push(format!("{alter} SET {}TIERED", if new.tiered { "" } else { "NOT " }));
+        }
         match (ttl_text(old), ttl_text(new)) {
             (before, Some(ttl)) if before.as_ref() != Some(&ttl) => self.push(format!("{alter} ALTER {ttl}")),
             (Some(_), None) => self.push(format!("{alter} DROP TTL")),

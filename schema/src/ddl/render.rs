@@ -160,9 +160,10 @@ pub fn public_statements(catalog: &Catalog) -> Vec<String> {
     tables.map(|table| table_text_with_indexes(catalog, table)).chain(others.map(|(_, text)| text)).collect()
 }
 
-/// Returns the key constraints and TTL clause of a table.
+/// Returns the key constraints and the TIERED and TTL clauses of a table.
 pub fn table_clauses(table: &TableDef) -> Vec<String> {
-    key_texts(table).into_iter().map(|(_, text)| text).chain(ttl_text(table)).collect()
+    let tiered = table.tiered.then(|| "TIERED".to_owned());
+    key_texts(table).into_iter().map(|(_, text)| text).chain(tiered).chain(ttl_text(table)).collect()
 }
 
 /// Returns the name and constraint clause of each key.
@@ -197,6 +198,7 @@ fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
     write_columns(out, &table.columns)?;
     key_texts(table).iter().try_for_each(|(_, key)| write!(out, ", {key}"))?;
     out.write_char(')')?;
+    write_optional(out, " ", table.tiered.then_some("TIERED"))?;
     write_optional(out, " ", ttl_text(table).as_deref())?;
     out.write_str(";\n")?;
     if let Some(column) = table.partition_column {

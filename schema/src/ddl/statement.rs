@@ -40,6 +40,7 @@ pub(super) struct CreateTable {
     pub(super) columns: Vec<Column>,
     pub(super) keys: Vec<Key>,
     pub(super) ttl: Option<TtlClause>,
+    pub(super) tiered: bool,
     /// Whether the statement has the unsupported `MIGRATE TO` clause.
     pub(super) migrates: bool,
 }
@@ -416,6 +417,7 @@ pub(super) enum TableChange {
     DropKey(Option<Name>),
     /// Sets the TTL, or removes it if `None`.
     SetTtl(Option<TtlClause>),
+    SetTiered(bool),
     /// No change, because the statement adds an unsupported constraint.
     Nothing,
 }

@@ -128,6 +128,7 @@ fn apply(
             create.keys.remove(position);
         }
         TableChange::SetTtl(clause) => create.ttl = clause.clone(),
+        TableChange::SetTiered(tiered) => create.tiered = *tiered,
         TableChange::Nothing => {}
     }
     Ok(())

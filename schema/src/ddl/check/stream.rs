@@ -39,6 +39,7 @@ impl Builder {
             indexes: Vec::new(),
             expression_indexes: Vec::new(),
             ttl: None,
+            tiered: false,
         };
         if let Some(column) = &create.partition_column {
             stream.partition_column = Some(table::partition_column(&stream, column)?);

@@ -28,6 +28,7 @@ impl Builder {
             indexes: Vec::new(),
             expression_indexes: Vec::new(),
             ttl: None,
+            tiered: create.tiered,
         };
         let mut assumed_unique = Vec::new();
         for key in &create.keys {

@@ -88,6 +88,7 @@ impl Builder {
             indexes: Vec::new(),
             expression_indexes: Vec::new(),
             ttl: None,
+            tiered: false,
         };
         // The canonical DDL may add casts and parentheses, and must still fit within the parser's limits.
         let parses_as_materialized =

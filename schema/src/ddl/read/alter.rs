@@ -9,7 +9,7 @@ use super::{
     columns, table,
 };
 
-/// Parses `TABLE t {ADD | DROP | ALTER} … [CASCADE]` after `ALTER`.
+/// Parses `TABLE t {ADD | DROP | ALTER | SET} … [CASCADE]` after `ALTER`.
 pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if !tokens.accept_word("TABLE") {
         return Err(tokens.expected("TABLE or TASK"));
@@ -21,8 +21,12 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         drop(tokens)?
     } else if tokens.accept_word("ALTER") {
         alter(tokens)?
+    } else if tokens.accept_word("SET") {
+        let tiered = !tokens.accept_word("NOT");
+        tokens.expect_word("TIERED")?;
+        TableChange::SetTiered(tiered)
     } else {
-        return Err(tokens.expected("ADD, DROP or ALTER"));
+        return Err(tokens.expected("ADD, DROP, ALTER or SET"));
     };
     let cascade = tokens.accept_word("CASCADE");
     Ok(Statement::AlterTable(AlterTable { name, change, cascade }))

@@ -17,9 +17,10 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
     let name = tokens.name("a table name")?;
     let mut migrates = destination(tokens, &name)?;
     let (columns, keys) = column_list(tokens)?;
+    let tiered = tokens.accept_word("TIERED");
     let ttl = if tokens.accept_word("USING") { Some(ttl(tokens)?) } else { None };
     migrates |= destination(tokens, &name)?;
-    Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl, migrates }))
+    Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl, tiered, migrates }))
 }
 
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
