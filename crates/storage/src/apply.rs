@@ -1,7 +1,7 @@
 //! Replay of committed effects, used by followers and during recovery.
 
 use crate::{
-    EffectError, Malformed, RowId, Store,
+    EffectError, Malformed, Store,
     effect::{self, Effect},
     prefetch::RowPrefetch,
 };
@@ -21,7 +21,8 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// Panics if there are changes that have been neither rolled back nor released.
+    /// Panics if there are changes that have been neither rolled back nor released. Unwinds with a
+    /// [`DiskError`](crate::tier::DiskError) if a disk read fails, after which the store must be discarded.
     pub fn apply(&mut self, effects: &[u8]) -> Result<(), EffectError> {
         assert!(
             self.undo.start() == self.undo.end(),
@@ -30,6 +31,7 @@ impl Store {
         self.is_recording = false;
         let result = self.apply_all(effects);
         self.is_recording = true;
+        self.release_pins();
         result
     }
 
@@ -92,12 +94,9 @@ impl Store {
         let (table, result) = match effect {
             Effect::Put { table, row } => (table, self.put(table, row)),
             Effect::PutFixed { table, fixed } => {
-                let id = self
-                    .table(table)
-                    .rows()
-                    .find_matching(RowRef { fixed, tail: &[] })
-                    .ok_or(missing(table))?;
-                (table, self.update_fixed(table, RowId(id), fixed))
+                let id =
+                    self.table(table).find_matching(RowRef { fixed, tail: &[] }).ok_or(missing(table))?;
+                (table, self.update_fixed(table, id, fixed))
             }
             Effect::Delete { table, key } if self.catalog.table(table).is_view() => {
                 let is_deleted = self.catalog.has_deletable_groups(table) && self.delete_group(table, key);
@@ -131,9 +130,9 @@ impl Store {
         let target = self.table(table);
         if let crate::table::Body::Rows(rows) = &target.body
             && rows.keying.is_some()
-            && let Some(id) = rows.find_matching(row)
+            && let Some(id) = target.find_matching(row)
         {
-            return self.update(table, RowId(id), row);
+            return self.update(table, id, row);
         }
         self.insert(table, row)
     }

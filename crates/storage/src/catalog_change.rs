@@ -5,13 +5,14 @@
 //! physical order of its rows.
 
 use crate::{
-    Store, UniqueKey, WriteError,
+    RowCow, Store, UniqueKey, WriteError,
     conversion::{Conversion, Order},
     effect,
     index::Index,
     pages::TablePages,
     shape::{Shape, shapes},
     table::{Body, Table, index_definitions},
+    tier::Direction,
     undo::Inverse,
     view::View,
     view_plan::ViewPlan,
@@ -309,6 +310,7 @@ impl Store {
         }
         (self.catalog, self.shapes) = (catalog, shapes);
         self.fingerprint = Default::default();
+        self.publish_disk_tables();
         Ok(replaced)
     }
 
@@ -338,10 +340,10 @@ impl Store {
         let replaced = |table| Ok(TableMigration::Replaced(StoredTable { table, view: None }));
         let old = match (rows_migration(old, new), old) {
             (RowsMigration::Empty, _) | (_, None) => return replaced(Table::new(catalog, id, shape)),
-            (RowsMigration::Keep, Some(old)) => {
+            (RowsMigration::Keep, Some(old)) if !self.must_load(catalog, id) => {
                 return self.migrate_indexes(id, old, new).map(TableMigration::Reused);
             }
-            (RowsMigration::Rewrite, Some(old)) => old,
+            (_, Some(old)) => old,
         };
         if old.is_stream() || new.is_stream() {
             return Err(CatalogChangeError::Stream { table: id });
@@ -350,7 +352,12 @@ impl Store {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
         let conversion = Conversion::new(id, old, new, now_us);
-        replaced(rewrite_table(catalog, shape, &conversion, self.pages(id), &mut || ())?)
+        let rows = match self.must_load(catalog, id) {
+            true => self.reader(id).rows(Direction::Forward),
+            false => Box::new(self.table(id).pages().iter().map(RowCow::Stored)),
+        };
+        let table = rewrite_table(catalog, shape, &conversion, rows, &mut || ())?;
+        replaced(Table { disk: self.migrate_disk_rows(catalog, id, now_us), ..table })
     }
 
     /// Builds a view that is new or whose source was rewritten. A view over a stream starts empty, because
@@ -452,24 +459,24 @@ pub(crate) fn build_view(
 }
 
 /// Converts `rows` into a new table with different columns or a different organization.
-pub(crate) fn rewrite_table(
+pub(crate) fn rewrite_table<'r>(
     catalog: &Catalog,
     shape: &Shape,
     conversion: &Conversion<'_>,
-    rows: TablePages<'_>,
+    rows: impl Iterator<Item = RowCow<'r>>,
     pause: &mut dyn FnMut(),
 ) -> Result<Table, CatalogChangeError> {
     let id = conversion.table();
     let mut table = Table::new(catalog, id, shape);
     let mut image = RowBuf::default();
-    let mut rows = rows.iter().inspect(|_| pause());
+    let mut rows = rows.inspect(|_| pause());
     if conversion.order() == Some(Order::ByImage) {
-        let images = rows.map(|row| Ok(conversion.row(row, &mut image)?.to_buf()));
+        let images = rows.map(|row| Ok(conversion.row(row.row(), &mut image)?.to_buf()));
         let mut images = images.collect::<Result<Vec<RowBuf>, CatalogChangeError>>()?;
         images.sort_unstable_by(|a, b| (&a.fixed, &a.tail).cmp(&(&b.fixed, &b.tail)));
         images.iter().try_for_each(|row| add_row(&mut table, id, row.as_ref()))?;
     } else {
-        rows.try_for_each(|row| add_row(&mut table, id, conversion.row(row, &mut image)?))?;
+        rows.try_for_each(|row| add_row(&mut table, id, conversion.row(row.row(), &mut image)?))?;
     }
     for position in 0..table.indexes.len() {
         table.indexes[position] = build_index(catalog.table(id), id, position, &table.body, pause)?;

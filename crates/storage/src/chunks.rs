@@ -347,6 +347,23 @@ impl ChunkPages {
         (first..old - last, first..new - last)
     }
 
+    pub(crate) fn freeze(&self) -> ChunkPages {
+        self.freeze_with(|_, pages| pages.freeze())
+    }
+
+    /// Builds a snapshot by calling `freeze` for each size class in order.
+    fn freeze_with(
+        &self,
+        mut freeze: impl FnMut(usize, &CowPages<ChunkPage>) -> CowPages<ChunkPage>,
+    ) -> ChunkPages {
+        let classes = std::array::from_fn(|class| {
+            let class_pages = &self.classes[class];
+            ClassPages { pages: freeze(class, &class_pages.pages), ..*class_pages }
+        });
+        let tails = self.tails.as_ref().map(Tails::freeze);
+        ChunkPages { classes, tails, layout_version: self.layout_version.clone(), ..*self }
+    }
+
     /// Returns the newest chunk of each key, which is the one that no other chunk links to.
     pub(crate) fn heads(&self) -> Vec<ChunkId> {
         let mut referenced: Vec<u64> = self.iter().map(|(_, chunk)| chunk.older.0).collect();
@@ -434,7 +451,7 @@ impl Chunks {
     }
 
     pub(crate) fn freeze(&self) -> ChunkPages {
-        self.freeze_with(|_, pages| pages.freeze())
+        self.pages.freeze()
     }
 
     /// Snapshots enough page directories for about `rows` rows, starting at `from`. Also returns the next
@@ -446,7 +463,7 @@ impl Chunks {
     ) -> (ChunkPages, Option<DirectoryNumber>) {
         let directory_rows = DIRECTORY_PAGES * PAGE_BYTES / self.pages.row_width;
         let (mut left, mut next) = (rows.div_ceil(directory_rows as u64).max(1) as usize, None);
-        let part = self.freeze_with(|class, pages| {
+        let part = self.pages.freeze_with(|class, pages| {
             let first = if class == from.class { from.directory } else { 0 };
             let end = if class < from.class { 0 } else { pages.directories().min(first + left) };
             left -= end - first;
@@ -456,19 +473,6 @@ impl Chunks {
             if first < end { pages.freeze_part(first..end) } else { CowPages::default() }
         });
         (part, next)
-    }
-
-    /// Builds a snapshot by calling `freeze` for each size class in order.
-    fn freeze_with(
-        &self,
-        mut freeze: impl FnMut(usize, &CowPages<ChunkPage>) -> CowPages<ChunkPage>,
-    ) -> ChunkPages {
-        let classes = std::array::from_fn(|class| {
-            let class_pages = &self.pages.classes[class];
-            ClassPages { pages: freeze(class, &class_pages.pages), ..*class_pages }
-        });
-        let tails = self.pages.tails.as_ref().map(Tails::freeze);
-        ChunkPages { classes, tails, layout_version: self.pages.layout_version.clone(), ..self.pages }
     }
 
     /// Appends a row to a chunk. Returns `false` if the chunk is full.

@@ -13,7 +13,7 @@ pub(crate) struct Conversion<'a> {
     old: &'a TableDef,
     new: &'a TableDef,
     /// The parts of a new row, in storage order.
-    parts: Vec<Part>,
+    pub(crate) parts: Vec<Part>,
 }
 
 /// The order of rows with the same key and timestamp in a rewritten history table.
@@ -25,7 +25,8 @@ pub(crate) enum Order {
     ByImage,
 }
 
-enum Part {
+#[derive(Clone, Debug)]
+pub(crate) enum Part {
     /// A byte range copied from the old fixed part.
     Fixed { from: usize, to: usize },
     /// A variable-length value copied from the old tail.

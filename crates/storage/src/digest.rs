@@ -1,15 +1,23 @@
 //! Content digests for comparing replicas, and memory usage statistics.
 
-use crate::{ReadSnapshot, Store, TableMemory, id_table::bytes_hash, table::Body};
+use crate::{ReadSnapshot, Store, TableMemory, id_table::bytes_hash, key, table::Body, tier::DiskRows};
 use tollgate_schema::{catalog::TableId, row::RowRef};
 
-fn row_hash(row: RowRef<'_>) -> u64 {
+pub(crate) fn row_hash(row: RowRef<'_>) -> u64 {
     bytes_hash(row.fixed) ^ bytes_hash(row.tail).rotate_left(32)
 }
 
 impl ReadSnapshot {
     /// Returns an order-independent checksum of a table's rows.
     pub fn table_digest(&self, table: TableId) -> u64 {
+        if let Some(disk) = self.disk(table) {
+            return self
+                .reader(table)
+                .memory_pages()
+                .iter()
+                .map(row_hash)
+                .fold(disk.digest(), u64::wrapping_add);
+        }
         self.scan(table).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add)
     }
 }
@@ -28,17 +36,18 @@ impl Store {
     /// Sums the row hashes, which makes the digest independent of the scan order.
     fn table_digest(&self, id: TableId) -> u64 {
         match &self.table(id).body {
-            Body::Rows(rows) => {
-                rows.rows.pages.iter().map(|(_, row)| row_hash(row)).fold(0, u64::wrapping_add)
-            }
+            Body::Rows(_) => self.stream_rows(id).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add),
             // The order of the rows within a key is significant.
             Body::History(history) => {
-                let key = |rows: crate::History<'_>| {
-                    rows.fold(1, |hash: u64, row| {
-                        bytes_hash(&[hash.to_le_bytes(), row_hash(row).to_le_bytes()].concat())
-                    })
-                };
-                history.keys().map(key).fold(0, u64::wrapping_add)
+                let (mut sum, mut hash, mut key) = (0u64, 0u64, Vec::new());
+                for row in self.stream_rows(id) {
+                    if !key::equals(row.row(), history.keying.columns(), &key) {
+                        (sum, hash) = (sum.wrapping_add(hash), 1);
+                        key = key::of_row(row.row(), history.keying.columns());
+                    }
+                    hash = bytes_hash([hash, row_hash(row.row())].map(u64::to_le_bytes).as_flattened());
+                }
+                sum.wrapping_add(hash)
             }
             Body::Stream(stream) => {
                 let (first, next) = stream.bounds();
@@ -72,9 +81,21 @@ impl Store {
             };
             let rows = if matches!(table.body, Body::Runs(_)) { 0 } else { self.count(id as TableId) };
             let indexes: u64 = table.indexes.iter().map(crate::index::Index::allocated_bytes).sum();
-            let index_bytes = lookup_bytes + indexes + table.totals.allocated_bytes();
+            let [disk_rows, disk_bytes, tombstone_bytes] =
+                [DiskRows::count, DiskRows::image_bytes, DiskRows::allocated_bytes]
+                    .map(|measure| table.disk.as_deref().map_or(0, measure));
+            let index_bytes = lookup_bytes + tombstone_bytes + indexes + table.totals.allocated_bytes();
             let reusable_bytes = self.reusable_bytes(id);
-            TableMemory { table: id as TableId, rows, row_bytes, tail_bytes, index_bytes, reusable_bytes }
+            TableMemory {
+                table: id as TableId,
+                rows,
+                disk_rows,
+                disk_bytes,
+                row_bytes,
+                tail_bytes,
+                index_bytes,
+                reusable_bytes,
+            }
         };
         self.tables.iter().enumerate().map(memory_of).collect()
     }

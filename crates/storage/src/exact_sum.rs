@@ -56,6 +56,13 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
     Ok(())
 }
 
+/// Adds an accumulator or counter to another of the same size.
+pub(crate) fn merge(sum: &mut [u8], other: &[u8]) {
+    for (at, limb) in other.as_chunks().0.iter().enumerate() {
+        add_shifted(sum, u64::from_le_bytes(*limb).into(), 64 * at, false);
+    }
+}
+
 /// Adds or subtracts `magnitude << shift`.
 fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
     let (first, bits) = (shift / 64, shift % 64);

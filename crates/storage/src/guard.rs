@@ -87,6 +87,12 @@ impl Store {
         self.guard.local = Some(LocalPartition { ring, partition, cached_key: None });
     }
 
+    /// Returns the ring and the partition that [`Store::set_partition`] has set.
+    #[inline]
+    pub fn placement(&self) -> Option<(&Ring, u16)> {
+        self.guard.local.as_ref().map(|local| (&*local.ring, local.partition))
+    }
+
     /// Enables the write guard for a procedure, until [`Store::unguard`] is called.
     #[inline]
     pub fn guard(&mut self, scope: Scope) {

@@ -6,7 +6,7 @@
 mod searches;
 
 use crate::{
-    chunks::{Chunk, ChunkId, ChunkPages, Chunks, FEW_ROWS, NO_CHUNK},
+    chunks::{Chunk, ChunkId, ChunkPages, Chunks, NO_CHUNK},
     cpu_cache::prefetch_many_lines,
     directories::{Directories, Directory},
     id_table::IdTable,
@@ -68,30 +68,30 @@ struct Position {
     index: usize,
 }
 
-/// An iterator over the rows of one key in a history table, newest first.
+/// An iterator over the rows of one key that are in memory, newest first.
 #[derive(Clone, Copy, Debug)]
-pub struct History<'a> {
-    pages: &'a ChunkPages,
+pub(crate) struct MemoryHistory<'a> {
+    pub(crate) pages: &'a ChunkPages,
     /// The remaining rows of the current chunk.
     rows: &'a [u8],
     older: ChunkId,
     time: TimeColumn,
 }
 
-impl<'a> History<'a> {
+impl<'a> MemoryHistory<'a> {
     /// Creates an iterator that starts at the newest row of chunk `head`.
-    #[inline]
-    pub(crate) fn new(pages: &'a ChunkPages, head: ChunkId, time: TimeColumn) -> History<'a> {
+    #[inline(always)]
+    pub(crate) fn new(pages: &'a ChunkPages, head: ChunkId, time: TimeColumn) -> MemoryHistory<'a> {
         if head == NO_CHUNK {
-            return History { pages, rows: &[], older: NO_CHUNK, time };
+            return MemoryHistory { pages, rows: &[], older: NO_CHUNK, time };
         }
         let Chunk { older, rows } = pages.chunk(head);
-        History { pages, rows, older, time }
+        MemoryHistory { pages, rows, older, time }
     }
 
     /// Skips the rows later than `time_us`, a whole chunk at a time where possible.
-    #[inline]
-    pub fn up_to(self, time_us: i64) -> History<'a> {
+    #[inline(always)]
+    pub(crate) fn up_to(self, time_us: i64) -> MemoryHistory<'a> {
         // Most events are the newest of their key.
         match self.rows.len().checked_sub(self.pages.row_width()) {
             Some(newest) if self.time.read(&self.rows[newest..]) <= time_us => self,
@@ -105,7 +105,23 @@ impl<'a> History<'a> {
         self.take_while(move |row| self.time.read(row.fixed) == time_us)
     }
 
-    fn skip_later(mut self, time_us: i64) -> History<'a> {
+    /// Yields rows while their timestamp is at least `time_us`.
+    pub(crate) fn take_from(self, time_us: i64) -> impl Iterator<Item = RowRef<'a>> {
+        self.take_while(move |row| self.time.read(row.fixed) >= time_us)
+    }
+
+    /// Returns the timestamp of the next row.
+    #[inline(always)]
+    pub(crate) fn next_time(self) -> Option<i64> {
+        let rows = match self.rows {
+            [] if self.older == NO_CHUNK => return None,
+            [] => self.pages.chunk(self.older).rows,
+            rows => rows,
+        };
+        Some(self.time.read(&rows[rows.len() - self.pages.row_width()..]))
+    }
+
+    fn skip_later(mut self, time_us: i64) -> MemoryHistory<'a> {
         let width = self.pages.row_width();
         while !self.is_empty() && (self.rows.is_empty() || self.time.read(self.rows) > time_us) {
             self.rows = &[];
@@ -120,46 +136,34 @@ impl<'a> History<'a> {
         self
     }
 
-    /// Calls `visit` for each row until it returns `false`. This is faster than iterating, because long scans
-    /// prefetch whole chunks.
-    #[inline]
-    pub fn visit(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
-        self.visit_stored(|stored| visit(self.pages.row(stored)));
-    }
-
-    /// Like [`History::visit`], but passes empty tails. This is much faster if the strings are not needed.
+    /// Consumes the remaining rows of the current chunk, or else those of the next one.
     #[inline(always)]
-    pub fn visit_without_strings(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
-        let width = self.pages.fixed_width();
-        self.visit_stored(
-            #[inline(always)]
-            |stored| visit(RowRef { fixed: &stored[..width], tail: &[] }),
-        );
-    }
-
-    #[inline(always)]
-    fn visit_stored(self, mut visit: impl FnMut(&'a [u8]) -> bool) {
-        let History { pages, mut rows, mut older, .. } = self;
-        let width = pages.row_width();
-        let mut few_bytes = FEW_ROWS * width;
-        loop {
-            few_bytes = few_bytes.saturating_sub(rows.len());
-            while let Some(at) = rows.len().checked_sub(width) {
-                if !visit(&rows[at..]) {
-                    return;
-                }
-                rows = &rows[..at];
-            }
-            if older == NO_CHUNK {
-                return;
-            }
-            Chunk { older, rows } =
-                if few_bytes > 0 { pages.chunk(older) } else { pages.prefetched_chunk(older) };
+    pub(crate) fn next_chunk(&mut self, prefetches: bool) -> Option<&'a [u8]> {
+        if !self.rows.is_empty() {
+            return Some(std::mem::take(&mut self.rows));
         }
+        let chunk = match self.older {
+            NO_CHUNK => return None,
+            older if prefetches => self.pages.prefetched_chunk(older),
+            older => self.pages.chunk(older),
+        };
+        self.older = chunk.older;
+        Some(chunk.rows)
+    }
+
+    /// Like [`MemoryHistory::next_chunk`], but leaves the rows before `time_us`.
+    pub(crate) fn next_chunk_from(&mut self, time_us: i64) -> &'a [u8] {
+        let (rows, width) = (self.next_chunk(true).unwrap_or_default(), self.pages.row_width());
+        if rows.is_empty() || self.time.read(rows) >= time_us {
+            return rows;
+        }
+        let earlier = partition_point(rows.len() / width, |i| self.time.read(&rows[i * width..]) < time_us);
+        self.rows = &rows[..earlier * width];
+        &rows[earlier * width..]
     }
 
     /// Returns the number of remaining rows, in time proportional to the number of chunks.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         let mut bytes = self.rows.len();
         let mut next = self.older;
         while next != NO_CHUNK {
@@ -170,15 +174,15 @@ impl<'a> History<'a> {
         bytes / self.pages.row_width()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.rows.is_empty() && self.older == NO_CHUNK
     }
 }
 
-impl<'a> Iterator for History<'a> {
+impl<'a> Iterator for MemoryHistory<'a> {
     type Item = RowRef<'a>;
 
-    #[inline]
+    #[inline(always)]
     fn next(&mut self) -> Option<RowRef<'a>> {
         if self.rows.is_empty() {
             if self.older == NO_CHUNK {
@@ -208,19 +212,19 @@ impl HistoryRows {
     }
 
     #[inline(always)]
-    pub(crate) fn rows_of(&self, probe: Probe<'_>) -> History<'_> {
-        History::new(&self.chunks.pages, self.head(probe), self.time)
+    pub(crate) fn rows_of(&self, probe: Probe<'_>) -> MemoryHistory<'_> {
+        MemoryHistory::new(&self.chunks.pages, self.head(probe), self.time)
     }
 
-    /// Like [`History::up_to`], but uses binary search if the key has a directory.
+    /// Like [`MemoryHistory::up_to`], but uses binary search if the key has a directory.
     #[inline]
-    pub(crate) fn up_to(&self, probe: Probe<'_>, time_us: i64) -> History<'_> {
+    pub(crate) fn up_to(&self, probe: Probe<'_>, time_us: i64) -> MemoryHistory<'_> {
         self.rows_up_to(self.head(probe), time_us)
     }
 
     #[inline]
-    fn rows_up_to(&self, head: ChunkId, time_us: i64) -> History<'_> {
-        History::new(&self.chunks.pages, self.seek_chunk(head, time_us), self.time).up_to(time_us)
+    fn rows_up_to(&self, head: ChunkId, time_us: i64) -> MemoryHistory<'_> {
+        MemoryHistory::new(&self.chunks.pages, self.seek_chunk(head, time_us), self.time).up_to(time_us)
     }
 
     /// Returns the chunk at which to start searching for `time_us`. All rows in newer chunks are later than
@@ -302,13 +306,13 @@ impl HistoryRows {
     }
 
     /// Returns an empty iterator.
-    pub(crate) fn empty(&self) -> History<'_> {
-        History::new(&self.chunks.pages, NO_CHUNK, self.time)
+    pub(crate) fn empty(&self) -> MemoryHistory<'_> {
+        MemoryHistory::new(&self.chunks.pages, NO_CHUNK, self.time)
     }
 
     /// Iterates over the keys in unspecified order, yielding the rows of each, newest first.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = History<'_>> {
-        self.heads.ids().map(|head| History::new(&self.chunks.pages, head, self.time))
+    pub(crate) fn keys(&self) -> impl Iterator<Item = MemoryHistory<'_>> {
+        self.heads.ids().map(|head| MemoryHistory::new(&self.chunks.pages, head, self.time))
     }
 
     #[inline(always)]
@@ -591,7 +595,7 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
 
 /// Returns the first index in `0..len` for which `is_before` is false. It must also be false for all later
 /// indexes.
-fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
+pub(crate) fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
     let (mut low, mut high) = (0, len);
     while low < high {
         let middle = (low + high) / 2;

@@ -14,7 +14,7 @@ use crate::{
     UniqueKey,
     entry_set::EntrySet,
     expression_key::ExpressionKey,
-    history::{History, HistoryRows},
+    history::{HistoryRows, MemoryHistory},
     key::{self, KeyColumn},
     leaves::{ENTRY_MAX, Leaves, LeavesRange, ReverseLeaves},
     packed_entry::PackedLayout,
@@ -467,7 +467,7 @@ impl Index {
         to: Bound<&[u8]>,
     ) -> Vec<RowRef<'a>> {
         let mut rows = Vec::new();
-        let mut add = |key_rows: History<'a>| {
+        let mut add = |key_rows: MemoryHistory<'a>| {
             for row in key_rows {
                 let key = key::of_row(row, &self.columns);
                 if is_above(&key, from) && is_below(&key, to) {

@@ -2,7 +2,7 @@
 //!
 //! A [`Store`] holds the tables, streams, indexes and materialized views of one partition. Every write
 //! produces an undo record for rollback and an effect for the write-ahead log. Use [`typed`] for tables known
-//! at compile time and [`dynamic`] for the others.
+//! at compile time and [`dynamic`] for the others. The older rows of a [tiered table](tier) are on disk.
 //!
 //! Only the partition's executor accesses a store. Other threads read a copy-on-write [`ReadSnapshot`],
 //! [`HistorySlice`] or [`StreamSlice`]. This crate performs no I/O and reads no clock.
@@ -11,6 +11,7 @@ mod apply;
 mod catalog_change;
 mod chunks;
 mod conversion;
+mod copies;
 mod cow;
 mod cpu_cache;
 mod differences;
@@ -40,16 +41,20 @@ mod prefetch;
 mod preparation;
 mod read_snapshot;
 mod reclaim;
+mod redistribute;
 mod rollback;
 mod rows;
 mod runs;
 mod section;
 mod shape;
+mod shared;
 mod slices;
 mod stream;
+mod summaries;
 mod sweep;
 mod table;
 mod tails;
+pub mod tier;
 mod timeline;
 mod totals;
 pub mod typed;
@@ -63,18 +68,21 @@ mod write;
 mod written;
 
 pub use catalog_change::{CatalogChangeError, NextCatalog, ReplacedTables};
+pub use copies::{DeliveryError, backfill_copy, deliver_copies, position_of};
 pub use cpu_cache::{prefetch_bytes, prefetch_line, prefetch_past_end};
 pub use effect::{EffectError, Malformed};
 pub use guard::{Scope, TokenColumns};
-pub use history::History;
 pub use pages::{PageNumber, TablePages};
 pub use partition::{IndexRange, Store};
 pub use prefetch::{Extent, KeyTag, RowPrefetch};
 pub use preparation::Preparation;
 pub use read_snapshot::ReadSnapshot;
+pub use shared::SharedRows;
 pub use slices::{HistorySlice, SliceCursor};
 pub use stream::StreamSlice;
+pub use summaries::{Summary, set_summary_capacity};
 pub use sweep::SweepCursor;
+pub use tier::History;
 pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
 pub use written::RowCounts;
@@ -87,7 +95,7 @@ use tollgate_schema::{
 };
 
 /// The physical ID of a row in a keyed table or heap. It is valid until the row is deleted, and may differ
-/// between replicas.
+/// between replicas. In a [tiered table](tier), it is valid only within its transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RowId(pub u32);
 
@@ -235,12 +243,16 @@ pub enum LoadError {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TableMemory {
     pub table: TableId,
+    /// The number of rows in memory and on disk.
     pub rows: u64,
+    pub disk_rows: u64,
+    /// The approximate size of the disk rows before compression.
+    pub disk_bytes: u64,
     /// Bytes for fixed-width row data, or for a stream's chunks.
     pub row_bytes: u64,
     /// Bytes for variable-length values.
     pub tail_bytes: u64,
-    /// Bytes for hash tables, secondary indexes, running totals and the multisets of views.
+    /// Bytes for hash tables, secondary indexes, running totals, tombstones and the multisets of views.
     pub index_bytes: u64,
     /// The part of `row_bytes` and `tail_bytes` that deleted rows left free for new rows of this table.
     pub reusable_bytes: u64,
@@ -253,7 +265,7 @@ impl TableMemory {
     }
 }
 
-/// A borrowed stored row, or a row computed on demand for a virtual view.
+/// A borrowed stored row, or a row that was computed for a virtual view or streamed from disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RowCow<'a> {
     Stored(RowRef<'a>),

@@ -3,10 +3,11 @@
 use crate::{
     LoadError, Store,
     effect::split_row,
-    section::{END, HEADER, ROWS, STREAM, VIEW_ROWS, VIEW_VALUES, header},
+    section::{DISK, END, HEADER, ROWS, STREAM, VIEW_ROWS, VIEW_VALUES, header},
     shape::{Shape, ShapeKind},
     stream::{OFFSET_MAX, StreamRows},
     table::Body,
+    tier::{DiskRows, DiskTable, DiskView, SegmentCache, can_tier},
 };
 use std::sync::Arc;
 use tollgate_schema::{
@@ -16,6 +17,7 @@ use tollgate_schema::{
 
 struct Loader {
     store: Store,
+    disk: Option<(Arc<dyn DiskView>, Arc<SegmentCache>)>,
     /// The table count from the header, once the header has been read.
     tables: Option<usize>,
     is_ended: bool,
@@ -34,8 +36,19 @@ impl Store {
         catalog: Arc<Catalog>,
         sections: impl IntoIterator<Item = (u32, B)>,
     ) -> Result<Store, LoadError> {
+        Store::load_tiered(catalog, sections, None)
+    }
+
+    /// Like [`Store::load`], but also accepts the sections of [`crate::ReadSnapshot::write_flushed`]. `disk`
+    /// must have the contents that it had right after the flush.
+    pub fn load_tiered<B: AsRef<[u8]>>(
+        catalog: Arc<Catalog>,
+        sections: impl IntoIterator<Item = (u32, B)>,
+        disk: Option<(Arc<dyn DiskView>, Arc<SegmentCache>)>,
+    ) -> Result<Store, LoadError> {
         let begun_streams = vec![false; catalog.tables.len()];
-        let mut loader = Loader { store: Store::new(catalog), tables: None, is_ended: false, begun_streams };
+        let mut loader =
+            Loader { store: Store::new(catalog), disk, tables: None, is_ended: false, begun_streams };
         for (section, (kind, bytes)) in sections.into_iter().enumerate() {
             let result = loader.section(kind, bytes.as_ref());
             result.map_err(|reason| LoadError::Section { section, kind, reason })?;
@@ -44,6 +57,7 @@ impl Store {
             return Err(LoadError::Incomplete("the end section is missing".into()));
         }
         loader.store.rebuild_derived_data().map_err(LoadError::Incomplete)?;
+        loader.store.publish_disk_tables();
         Ok(loader.store)
     }
 }
@@ -65,6 +79,7 @@ impl Loader {
         match (kind, shape.kind) {
             (ROWS, ShapeKind::Keyed | ShapeKind::Heap) => self.rows(table, shape, rest),
             (ROWS, ShapeKind::History) => self.history(table, shape, rest),
+            (DISK, _) if can_tier(&self.store.catalog, table) => self.disk_rows(table, rest),
             (STREAM, ShapeKind::Stream) => self.stream(table, shape, rest),
             (VIEW_ROWS, ShapeKind::View) => self.view_rows(table, shape, rest),
             (VIEW_VALUES, ShapeKind::View) => self.view_values(table, rest),
@@ -96,6 +111,14 @@ impl Loader {
             return Err("the recorded row counts do not match the loaded rows".into());
         }
         self.is_ended = true;
+        Ok(())
+    }
+
+    fn disk_rows(&mut self, table: TableId, bytes: &[u8]) -> Result<(), String> {
+        let disk =
+            self.disk.as_ref().ok_or_else(|| format!("the data files of table {table} are missing"))?;
+        let rows = DiskTable::open(table, self.store.catalog.table(table), bytes, disk)?;
+        self.store.table_mut(table).disk = Some(DiskRows::new(Arc::new(rows)));
         Ok(())
     }
 

@@ -52,8 +52,11 @@ impl<'a> LocalTimeline<'a, '_> {
         after_us: i64,
         mut end: ScanEnd,
         hint: &mut usize,
-        mut visit: impl FnMut(i64, RowRef<'a>),
+        mut visit: impl FnMut(i64, RowRef<'_>),
     ) -> i64 {
+        if let Some(disk) = &self.table.disk {
+            return self.scan_tiers(disk, after_us, end, hint, &mut visit);
+        }
         let Some(index) = self.index else {
             let history = self.table.history();
             return history.scan(history.keying.probe_encoded(self.key), after_us, end, hint, visit);

@@ -36,8 +36,9 @@ impl Store {
     ///
     /// # Panics
     ///
-    /// Panics if `table` is a stream or view.
+    /// Panics if `table` is a stream or view, or has disk rows. See [`Store::reader`].
     pub fn pages(&self, table: TableId) -> TablePages<'_> {
+        assert!(self.disk(table).is_none(), "table {table} has rows on disk");
         self.table(table).pages()
     }
 }
@@ -57,8 +58,9 @@ impl ReadSnapshot {
     ///
     /// # Panics
     ///
-    /// Panics if `table` is a stream or view, or was excluded by [`ReadSnapshot::narrow`].
+    /// Panics if `table` is a stream or view, has disk rows, or was excluded by [`ReadSnapshot::narrow`].
     pub fn pages(&self, table: TableId) -> TablePages<'_> {
+        assert!(self.disk(table).is_none(), "table {table} has rows on disk");
         self.tables[usize::from(table)].pages()
     }
 }

@@ -10,6 +10,7 @@ use crate::{
     shape::{Shape, shapes},
     stream::StreamSlice,
     table::{Body, Table},
+    tier::{Direction, DiskRows, RowStream, StoreTier},
     undo::UndoLog,
     view::{View, visible_rows},
     view_plan::ViewPlan,
@@ -48,6 +49,11 @@ pub struct Store {
     /// Whether writes record undo and effects. This is false during replay and rollback.
     pub(crate) is_recording: bool,
     pub(crate) guard: Guard,
+    pub(crate) tier: StoreTier,
+    /// See [`Store::shared_rows`].
+    pub(crate) shared: Option<Arc<crate::SharedRows>>,
+    /// The writes that have not been delivered to entity copies.
+    pub(crate) copy_changes: Vec<crate::copies::CopyChange>,
     /// A reusable buffer for encoding new rows.
     pub(crate) spare_row: RowBuf,
 }
@@ -83,6 +89,9 @@ impl Store {
             effects_base: 0,
             is_recording: true,
             guard: Guard::default(),
+            tier: StoreTier::default(),
+            shared: None,
+            copy_changes: Vec::new(),
             spare_row: RowBuf::default(),
         }
     }
@@ -113,6 +122,11 @@ impl Store {
         &mut self.tables[usize::from(table)]
     }
 
+    #[inline]
+    pub(crate) fn disk(&self, table: TableId) -> Option<&DiskRows> {
+        self.table(table).disk.as_deref()
+    }
+
     pub(crate) fn view(&self, view: TableId) -> &View {
         self.views[usize::from(view)].as_ref().expect("the view is stored")
     }
@@ -121,47 +135,54 @@ impl Store {
     #[inline]
     pub fn find(&self, table: TableId, key: &[u8]) -> Option<RowId> {
         let rows = self.table(table).rows();
-        rows.find(rows.keying().probe_encoded(key)).map(RowId)
+        rows.find(rows.keying().probe_encoded(key)).map(RowId).or_else(|| self.disk(table)?.find(key))
     }
 
     /// Looks up a row in a table whose primary key is a single integer column.
     #[inline(always)]
     pub fn find_int(&self, table: TableId, key: i64) -> Option<RowId> {
         let rows = self.table(table).rows();
-        rows.find(rows.keying().probe_integer(key)?).map(RowId)
+        rows.find(rows.keying().probe_integer(key)?).map(RowId).or_else(|| self.disk(table)?.find_int(key))
     }
 
     /// Returns a row, which must exist.
     #[inline]
     pub fn row(&self, table: TableId, id: RowId) -> RowRef<'_> {
-        self.table(table).rows().rows.pages.row(id.0)
+        let table = self.table(table);
+        if table.is_pinned(id) { table.pinned_row(id) } else { table.rows().rows.pages.row(id.0) }
     }
 
     /// Returns the fixed part of an existing row, with an empty tail.
     #[inline(always)]
     pub fn fixed_of(&self, table: TableId, id: RowId) -> RowRef<'_> {
-        RowRef { fixed: self.table(table).rows().rows.pages.fixed(id.0), tail: &[] }
+        let table = self.table(table);
+        let fixed = if table.is_pinned(id) {
+            table.pinned_row(id).fixed
+        } else {
+            table.rows().rows.pages.fixed(id.0)
+        };
+        RowRef { fixed, tail: &[] }
     }
 
     /// Returns the rows of a history table for an integer key, newest first.
     #[inline(always)]
     pub fn history(&self, table: TableId, key: i64) -> History<'_> {
-        let history = self.table(table).history();
-        match history.keying.probe_integer(key) {
-            Some(probe) => history.rows_of(probe),
-            None => history.empty(),
-        }
+        self.table(table).history_of(key)
     }
 
     /// Returns the rows of a history table for an [encoded key](crate::key), newest first.
     pub fn history_bytes(&self, table: TableId, key: &[u8]) -> History<'_> {
-        let history = self.table(table).history();
-        history.rows_of(history.keying.probe_encoded(key))
+        self.table(table).history_up_to(key, i64::MAX)
     }
 
-    /// Iterates over all rows of a table, stream or view, in unspecified order.
+    /// Iterates over all rows of a table, stream or view, in unspecified order. Disk rows stay in memory
+    /// until [`Store::release_pins`], so use [`Store::stream_rows`] if the table may be tiered.
     pub fn scan(&self, table: TableId) -> Box<dyn Iterator<Item = RowCow<'_>> + '_> {
+        if let Some(disk) = self.disk(table) {
+            return Box::new(self.stream_rows(table).map(|row| RowCow::Stored(disk.pin(row))));
+        }
         match &self.table(table).body {
+            Body::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Body::Rows(rows) => Box::new(rows.rows.pages.iter().map(|(_, row)| RowCow::Stored(row))),
             Body::History(history) => Box::new(history.keys().flatten().map(RowCow::Stored)),
             Body::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| RowCow::Stored(row))),
@@ -171,7 +192,12 @@ impl Store {
             }
             Body::Runs(plan) => {
                 let history = self.table(plan.source).history();
-                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Computed))
+                Box::new(
+                    history
+                        .keys()
+                        .flat_map(|rows| Runs::new(plan, rows.map(RowCow::Stored)))
+                        .map(RowCow::Computed),
+                )
             }
         }
     }
@@ -190,11 +216,11 @@ impl Store {
     ) -> IndexRange<'_> {
         let table = self.table(table);
         let index = &table.indexes[index];
-        if index.is_clustering() {
-            let rows = index.clustered_rows(table.history(), from, to);
-            return IndexRange { table, entries: None, rows: rows.into_iter() };
+        if table.disk.is_none() {
+            return table.memory_range(index, from, to);
         }
-        IndexRange { table, entries: Some((index, index.range(from, to))), rows: Vec::new().into_iter() }
+        let tiers = Some(table.index_rows(index, [from, to], Direction::Forward));
+        IndexRange { table, entries: None, rows: Vec::new().into_iter(), tiers }
     }
 
     /// Returns `false` if no row can match `prefix`, the encoding of all index columns except the last.
@@ -203,14 +229,16 @@ impl Store {
     /// return `true`.
     #[inline]
     pub fn index_may_have(&self, table: TableId, index: usize, prefix: &[u8]) -> bool {
-        self.table(table).indexes[index].may_have(prefix)
+        self.table(table).indexes[index].may_have(prefix) || self.disk(table).is_some()
     }
 
     /// Returns the number of rows in a table, stream or view.
     #[inline]
     pub fn count(&self, table: TableId) -> u64 {
         match &self.table(table).body {
-            body @ (Body::Rows(_) | Body::History(_)) => body.stored_rows() as u64,
+            body @ (Body::Rows(_) | Body::History(_)) => {
+                body.stored_rows() as u64 + self.disk(table).map_or(0, DiskRows::count)
+            }
             Body::Stream(stream) => stream.bounds().1 - stream.bounds().0,
             Body::View => self.view(table).rows.pages.count(),
             Body::Runs(_) => self.scan(table).count() as u64,
@@ -231,13 +259,12 @@ impl Store {
     }
 
     fn find_run(&self, plan: &ViewPlan, group: &[u8]) -> Option<RowBuf> {
-        let history = self.table(plan.source).history();
         // The last group column is the window's 8-byte timestamp.
         let (key, window) = group.split_at(group.len() - 8);
         let window_of = |row: RowRef<'_>| crate::key::of_row(row, &plan.key[1..]);
         let value = u64::from_be_bytes(window.try_into().expect("eight bytes")) as i64 ^ i64::MIN;
-        let rows = history.rows_of(history.keying.probe_encoded(key)).up_to(plan.latest_in_window(value));
-        Runs::new(plan, rows).next().filter(|run| window_of(run.as_ref()) == window)
+        let rows = self.table(plan.source).history_up_to(key, plan.latest_in_window(value));
+        Runs::new(plan, rows.map(RowCow::Stored)).next().filter(|run| window_of(run.as_ref()) == window)
     }
 
     /// Returns a stream's first retained offset and the offset that its next row will get.
@@ -278,19 +305,39 @@ impl Store {
     }
 }
 
+impl Table {
+    /// Implements [`Store::index_range`] for the rows in memory.
+    pub(crate) fn memory_range<'a>(
+        &'a self,
+        index: &'a Index,
+        from: Bound<&[u8]>,
+        to: Bound<&[u8]>,
+    ) -> IndexRange<'a> {
+        let (entries, rows) = match index.is_clustering() {
+            true => (None, index.clustered_rows(self.history(), from, to)),
+            false => (Some((index, index.range(from, to))), Vec::new()),
+        };
+        IndexRange { table: self, entries, rows: rows.into_iter(), tiers: None }
+    }
+}
+
 /// An iterator over rows in index order.
-#[derive(Debug)]
 pub struct IndexRange<'a> {
     table: &'a Table,
     entries: Option<(&'a Index, EntryRange<'a>)>,
     /// Rows that have been looked up but not yet returned.
     rows: std::vec::IntoIter<RowRef<'a>>,
+    /// The merged rows of a table with disk rows, used instead of `entries` and `rows`.
+    tiers: Option<RowStream<'a>>,
 }
 
 impl<'a> Iterator for IndexRange<'a> {
     type Item = RowRef<'a>;
 
     fn next(&mut self) -> Option<RowRef<'a>> {
+        if let (Some(rows), Some(disk)) = (&mut self.tiers, &self.table.disk) {
+            return rows.next().map(|row| disk.pin(row));
+        }
         loop {
             if let Some(row) = self.rows.next() {
                 return Some(row);

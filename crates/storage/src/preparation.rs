@@ -9,7 +9,7 @@
 //! step 3. The result is always the same as that of [`Store::change_catalog`].
 
 use crate::{
-    CatalogChangeError, NextCatalog, ReadSnapshot, Store, WriteError,
+    CatalogChangeError, NextCatalog, ReadSnapshot, RowCow, Store, WriteError,
     catalog_change::{
         RowsMigration, StoredTable, build_view, has_new_indexes, has_same_partition_column, is_same_view,
         rewrite_table, rows_migration,
@@ -23,6 +23,7 @@ use crate::{
     rows::RowPages,
     shape::Shape,
     table::{Body, Table},
+    tier::{Generation, TableReader},
     view::View,
     view_plan::ViewPlan,
     written::{RowCounts, WrittenRow},
@@ -80,6 +81,8 @@ struct PreparedTable {
     id: TableId,
     /// The most recent snapshot of the table that was copied.
     last_snapshot: Option<Contents>,
+    /// The generation of the table that rows were last copied from. Only rows in memory are copied.
+    generation: Option<Generation>,
     /// The rewritten table, or `None` if the rows stay in place and only views are built.
     table: Option<Table>,
     /// The row ID mapping, if both the live and the rewritten table have row IDs.
@@ -123,18 +126,20 @@ impl Preparation {
     /// Fails if the snapshot's rows are incompatible with the new catalog.
     pub fn catch_up(
         &mut self,
-        snapshot: ReadSnapshot,
+        mut snapshot: ReadSnapshot,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
         // Another catalog change intervened. Either it will be rolled back, or this change will be rejected.
         if !self.is_based_on(snapshot.catalog()) {
             return Ok(0);
         }
-        let snapshots = snapshot.into_tables(self.tables.iter().map(|prepared| prepared.id));
+        snapshot.narrow(&self.tables.iter().map(|prepared| prepared.id).collect());
         let mut count = 0;
-        for (position, contents) in snapshots.iter().enumerate() {
-            count += self.sync_table(position, contents.pages(), PendingRows::SinceSnapshot, pause)?;
+        for position in 0..self.tables.len() {
+            let table = snapshot.reader(self.tables[position].id);
+            count += self.sync_table(position, table, PendingRows::SinceSnapshot, pause)?;
         }
+        let snapshots = snapshot.into_tables(self.tables.iter().map(|prepared| prepared.id));
         for (prepared, contents) in self.tables.iter_mut().zip(snapshots) {
             prepared.last_snapshot = Some(contents);
         }
@@ -174,7 +179,8 @@ impl Preparation {
         if !self.needs_snapshots() && self.tables.iter().all(|prepared| prepared.last_snapshot.is_none()) {
             self.tracking = ChangeTracking::Active;
             for prepared in &mut self.tables {
-                prepared.id_map = Some(RowIdMap(Vec::with_capacity(store.count(prepared.id) as usize)));
+                prepared.id_map =
+                    Some(RowIdMap(Vec::with_capacity(store.table(prepared.id).body.stored_rows())));
                 store.track_all_as_written(prepared.id, WRITTEN_MAX);
             }
             return true;
@@ -208,7 +214,7 @@ impl Preparation {
             let mut conflicts = Vec::new();
             self.sync_table(
                 position,
-                store.pages(id),
+                store.reader(id),
                 PendingRows::Written(&rows, Some(&mut conflicts)),
                 &mut || (),
             )?;
@@ -235,7 +241,7 @@ impl Preparation {
                 Some(written) => PendingRows::Written(written, None),
                 None => PendingRows::SinceSnapshot,
             };
-            self.sync_table(position, store.pages(id), pending, &mut || ())?;
+            self.sync_table(position, store.reader(id), pending, &mut || ())?;
         }
         Ok(())
     }
@@ -244,8 +250,8 @@ impl Preparation {
     fn sync_table(
         &mut self,
         position: usize,
-        now: TablePages<'_>,
-        pending: PendingRows<'_>,
+        source: TableReader<'_>,
+        mut pending: PendingRows<'_>,
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
         if let Some(failure) = self.failure {
@@ -255,7 +261,15 @@ impl Preparation {
         let (id, table) = (prepared.id, usize::from(prepared.id));
         let conversion =
             Conversion::new(id, &self.before.tables[table], &self.after.tables[table], self.now_us);
-        let last_snapshot = prepared.last_snapshot.take();
+        let (now, mut last_snapshot) = (source.memory_pages(), prepared.last_snapshot.take());
+        // If a flush has replaced the table, start over with the few rows that are still in memory.
+        if prepared
+            .generation
+            .replace(source.generation.clone())
+            .is_some_and(|last| last != *source.generation)
+        {
+            (pending, last_snapshot) = (PendingRows::SinceSnapshot, None);
+        }
         let copied = match (pending, &last_snapshot) {
             (PendingRows::Written(rows, conflicts), _) => {
                 prepared.copy_written(&conversion, now, rows, conflicts).map(|()| rows.len())
@@ -297,7 +311,7 @@ impl Preparation {
 
 impl Store {
     /// Like [`Store::change_catalog`], but uses the tables built by `preparation`. The preparation is ignored
-    /// if it is for a different change or has already been used.
+    /// if it is for a different change or has already been used, or if the change loads rows from disk.
     pub fn change_catalog_prepared(
         &mut self,
         after: impl Into<NextCatalog>,
@@ -305,11 +319,18 @@ impl Store {
         preparation: &mut Preparation,
     ) -> Result<(), CatalogChangeError> {
         let after = after.into();
-        if !preparation.is_for(&self.catalog, &after.catalog, now_us) {
+        let must_load = |prepared: &PreparedTable| self.must_load(&after.catalog, prepared.id);
+        if !preparation.is_for(&self.catalog, &after.catalog, now_us)
+            || preparation.tables.iter().any(must_load)
+        {
             return self.change_catalog(after, now_us);
         }
         preparation.copy_remaining(self)?;
-        self.change_catalog_with(after, now_us, preparation.take_tables())
+        let mut tables = preparation.take_tables();
+        for (id, prepared) in &mut tables {
+            prepared.table.disk = self.migrate_disk_rows(&after.catalog, *id, now_us);
+        }
+        self.change_catalog_with(after, now_us, tables)
     }
 }
 
@@ -352,7 +373,15 @@ fn prepare_view(
 
 impl PreparedTable {
     fn new(id: TableId, table: Option<Table>) -> PreparedTable {
-        PreparedTable { id, last_snapshot: None, table, id_map: None, views: Vec::new(), is_ahead: false }
+        PreparedTable {
+            id,
+            last_snapshot: None,
+            generation: None,
+            table,
+            id_map: None,
+            views: Vec::new(),
+            is_ahead: false,
+        }
     }
 
     /// Returns whether the prepared table can be brought up to date from the IDs of the written rows alone.
@@ -371,7 +400,13 @@ impl PreparedTable {
         pause: &mut dyn FnMut(),
     ) -> Result<usize, CatalogChangeError> {
         if let Some(table) = &mut self.table {
-            *table = rewrite_table(after, &Shape::new(after.table(self.id)), conversion, rows, pause)?;
+            *table = rewrite_table(
+                after,
+                &Shape::new(after.table(self.id)),
+                conversion,
+                rows.iter().map(RowCow::Stored),
+                pause,
+            )?;
             // The rows were inserted in row ID order, so both tables iterate in the same order.
             if let (Pages::Rows(old), Pages::Rows(new)) = (rows.0, table.pages().0) {
                 let mut id_map = RowIdMap::default();

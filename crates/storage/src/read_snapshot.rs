@@ -1,8 +1,17 @@
 //! Point-in-time snapshots of a partition, readable on any thread while the store continues to change.
 
 use crate::{
-    History, RowCow, Store, chunks::ChunkPages, history::TimeColumn, rows::RowPages, runs::Runs,
-    shape::Shape, stream::StreamRows, table::Body, view::visible_rows, view_plan::ViewPlan,
+    RowCow, Store,
+    chunks::ChunkPages,
+    history::{MemoryHistory, TimeColumn},
+    rows::RowPages,
+    runs::Runs,
+    shape::Shape,
+    stream::StreamRows,
+    table::Body,
+    tier::FrozenTier,
+    view::visible_rows,
+    view_plan::ViewPlan,
 };
 use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
@@ -16,6 +25,7 @@ pub struct ReadSnapshot {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) shapes: Arc<[Shape]>,
     pub(crate) tables: Vec<Contents>,
+    pub(crate) tiers: Vec<FrozenTier>,
 }
 
 /// The rows of one table, stream or view, without indexes.
@@ -69,6 +79,7 @@ impl Store {
             catalog: self.catalog.clone(),
             shapes: self.shapes.clone(),
             tables: self.tables.iter().enumerate().map(freeze).collect(),
+            tiers: self.tables.iter().map(FrozenTier::new).collect(),
         }
     }
 }
@@ -89,6 +100,7 @@ impl ReadSnapshot {
         for (id, contents) in (0..).zip(&mut self.tables) {
             if !wanted.contains(&id) && !sources.contains(&id) {
                 *contents = Contents::Absent;
+                self.tiers[usize::from(id)] = FrozenTier::default();
             }
         }
     }
@@ -100,9 +112,14 @@ impl ReadSnapshot {
     }
 
     /// Iterates over all rows of a table, stream or view. History rows are grouped by key, newest first;
-    /// otherwise the order is unspecified.
+    /// otherwise the order is unspecified. Disk rows stay in memory until the snapshot is dropped, so use
+    /// [`ReadSnapshot::stream_rows`] if the table may be tiered.
     pub fn scan(&self, table: TableId) -> Box<dyn Iterator<Item = RowCow<'_>> + '_> {
+        if let Some(disk) = self.disk(table) {
+            return Box::new(self.stream_rows(table).map(|row| RowCow::Stored(disk.pin(row))));
+        }
         match &self.tables[usize::from(table)] {
+            Contents::Runs(plan) if self.has_disk_rows(table) => self.reader(plan.source).runs(plan),
             Contents::Rows(pages) => Box::new(pages.iter().map(|(_, row)| RowCow::Stored(row))),
             Contents::History(history) => Box::new(history.keys().flatten().map(RowCow::Stored)),
             Contents::Stream(stream) => Box::new(stream.read(0).map(|(_, _, row)| RowCow::Stored(row))),
@@ -111,7 +128,12 @@ impl ReadSnapshot {
                 let Contents::History(history) = &self.tables[usize::from(plan.source)] else {
                     unreachable!("the source of a virtual view is a history table")
                 };
-                Box::new(history.keys().flat_map(|rows| Runs::new(plan, rows)).map(RowCow::Computed))
+                Box::new(
+                    history
+                        .keys()
+                        .flat_map(|rows| Runs::new(plan, rows.map(RowCow::Stored)))
+                        .map(RowCow::Computed),
+                )
             }
             Contents::Absent => {
                 panic!("{} was excluded from the read snapshot", self.catalog.table(table).name)
@@ -147,7 +169,7 @@ impl HistoryPages {
         self.pages.count
     }
 
-    fn keys(&self) -> impl Iterator<Item = History<'_>> {
-        self.pages.heads().into_iter().map(|head| History::new(&self.pages, head, self.time))
+    fn keys(&self) -> impl Iterator<Item = MemoryHistory<'_>> {
+        self.pages.heads().into_iter().map(|head| MemoryHistory::new(&self.pages, head, self.time))
     }
 }

@@ -16,6 +16,7 @@ impl Store {
             view.rows.release_pages();
             view.values.rows.release_pages();
         }
+        self.release_pins();
         self.undo.shrink();
         shrink(&mut self.effects);
     }

@@ -31,6 +31,7 @@ impl Store {
             }
         }
         self.release_catalogs(mark.undo_at);
+        self.release_installs();
     }
 
     /// Removes and returns the pending effects.
@@ -54,10 +55,13 @@ impl Store {
         let mut payload = Vec::new();
         let was_recording = std::mem::replace(&mut self.is_recording, false);
         while self.undo.end() > position {
+            self.revert_installs();
             let (inverse, table) = self.undo.pop(&mut payload);
             self.invert(inverse, table, &payload);
         }
+        self.repeat_installs();
         self.is_recording = was_recording;
+        self.copy_changes.truncate(self.copy_changes.partition_point(|change| change.undo_end <= position));
         while self.trims.back().is_some_and(|(before, ..)| *before >= position) {
             self.trims.pop_back();
         }
@@ -104,6 +108,11 @@ impl Store {
                 assert!(history.insert_before(row(4), number() as usize), "{RESTORABLE}");
                 self.change_views(table, row(4), false).expect(RESTORABLE);
                 self.table_mut(table).add_to_indexes(row(4), 0);
+            }
+            Inverse::DiskRestore => {
+                let end = 4 + number() as usize;
+                let locator = &payload[payload.len() - end..payload.len() - 4];
+                self.restore_disk_row(table, row(end), locator);
             }
             Inverse::Pop => {
                 let last = self.table(table).stream().last().expect("the stream has the row").to_buf();

@@ -4,14 +4,14 @@
 //! views *virtual*. They are unrelated to `CREATE VIRTUAL VIEW`, which the query engine implements.
 
 use crate::{
-    key,
+    RowCow, key,
     values::TransientValues,
     view_plan::ViewPlan,
     view_row::{Extremes, accumulate, accumulate_values},
 };
-use tollgate_schema::row::{RowBuf, RowRef};
+use tollgate_schema::row::RowBuf;
 
-/// An iterator that aggregates the rows of one key into view rows. Input and output are newest first.
+/// An iterator that aggregates history rows into view rows. Both are grouped by key, newest first.
 pub(crate) struct Runs<'p, I> {
     plan: &'p ViewPlan,
     rows: I,
@@ -19,13 +19,13 @@ pub(crate) struct Runs<'p, I> {
     current: Option<(RowBuf, Vec<u8>, TransientValues)>,
 }
 
-impl<'p, 'a, I: Iterator<Item = RowRef<'a>>> Runs<'p, I> {
+impl<'p, 'a, I: Iterator<Item = RowCow<'a>>> Runs<'p, I> {
     pub(crate) fn new(plan: &'p ViewPlan, rows: I) -> Runs<'p, I> {
         Runs { plan, rows, current: None }
     }
 }
 
-impl<'a, I: Iterator<Item = RowRef<'a>>> Iterator for Runs<'_, I> {
+impl<'a, I: Iterator<Item = RowCow<'a>>> Iterator for Runs<'_, I> {
     type Item = RowBuf;
 
     fn next(&mut self) -> Option<RowBuf> {
@@ -35,10 +35,10 @@ impl<'a, I: Iterator<Item = RowRef<'a>>> Iterator for Runs<'_, I> {
             image
         };
         loop {
-            let Some(row) = self.rows.by_ref().find(|row| plan.admits(*row)) else {
+            let Some(row) = self.rows.by_ref().find(|row| plan.admits(row.row())) else {
                 return self.current.take().map(finish);
             };
-            let mut image = RowBuf::default();
+            let (row, mut image) = (row.row(), RowBuf::default());
             plan.init_group(row, &mut image);
             let group = key::of_row(image.as_ref(), &plan.key);
             let done = match &self.current {

@@ -4,8 +4,10 @@
 //! handles files and checksums.
 
 use crate::{
+    RowCow,
     read_snapshot::{Contents, ReadSnapshot},
     shape::{Shape, ShapeKind},
+    tier::{Direction, Flush, RowStream},
 };
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -21,6 +23,7 @@ pub(crate) const STREAM: u32 = 3;
 pub(crate) const VIEW_ROWS: u32 = 4;
 pub(crate) const VIEW_VALUES: u32 = 5;
 pub(crate) const END: u32 = 6;
+pub(crate) const DISK: u32 = 7;
 
 /// The size at which a section is closed.
 const SECTION_BYTES: usize = 256 << 10;
@@ -91,7 +94,7 @@ impl<'s, E> Section<'s, E> {
 
 impl ReadSnapshot {
     /// Serializes the snapshot, calling `sink` with the kind and bytes of each section. Sections are about
-    /// 256 KiB.
+    /// 256 KiB. They include the disk rows, so the result loads without a disk.
     ///
     /// # Errors
     ///
@@ -102,11 +105,42 @@ impl ReadSnapshot {
     /// Panics if [`ReadSnapshot::narrow`] has excluded any table.
     #[allow(clippy::type_complexity, reason = "the sink is a simple two-argument closure")]
     pub fn write<E>(&self, sink: &mut dyn FnMut(u32, &[u8]) -> Result<(), E>) -> Result<(), E> {
+        self.write_sections(None, sink)
+    }
+
+    /// Like [`ReadSnapshot::write`], but only refers to the rows that are on disk after `flush`, which must
+    /// be the flush of this snapshot. Load the result with [`Store::load_tiered`](crate::Store::load_tiered).
+    pub fn write_flushed<E>(&self, flush: &Flush, sink: Sink<'_, E>) -> Result<(), E> {
+        self.write_sections(Some(flush), sink)
+    }
+
+    fn write_tiered<E>(&self, id: TableId, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<u64, E> {
+        let reader = self.reader(id);
+        let rows: RowStream<'_> = match flush.and_then(|flush| flush.table(id)) {
+            Some(flushed) => {
+                sink(DISK, &flushed.disk.section(self.catalog.table(id)))?;
+                let rows = flushed.has_long_keys.then(|| reader.memory_pages().iter()).into_iter().flatten();
+                Box::new(rows.filter(|row| !flushed.disk.accepts(*row)).map(RowCow::Stored))
+            }
+            None => reader.rows(Direction::Forward),
+        };
+        let mut section = Section::new(sink, ROWS, &id.to_le_bytes());
+        for row in rows {
+            section.push_row(row.row());
+            section.close_if_full()?;
+        }
+        section.close_if_nonempty()?;
+        Ok(reader.count())
+    }
+
+    fn write_sections<E>(&self, flush: Option<&Flush>, sink: Sink<'_, E>) -> Result<(), E> {
+        let is_tiered = |id| self.disk(id).is_some() || flush.is_some_and(|flush| flush.table(id).is_some());
         sink(HEADER, &header(&self.catalog, &self.shapes, self.tables.len()))?;
         let mut end = Vec::new();
         for (id, contents) in self.tables.iter().enumerate() {
             let head = (id as TableId).to_le_bytes();
             let rows = match contents {
+                _ if is_tiered(id as TableId) => self.write_tiered(id as TableId, flush, sink)?,
                 Contents::Rows(pages) => {
                     let mut section = Section::new(sink, ROWS, &head);
                     for (_, row) in pages.iter() {

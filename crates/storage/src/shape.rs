@@ -21,6 +21,10 @@ pub(crate) struct Shape {
     pub(crate) partitioning: Partitioning,
     /// Whether columns were added after the table was created.
     pub(crate) has_added_columns: bool,
+    /// The entity copies of this table.
+    pub(crate) copies: Vec<TableId>,
+    /// Set if this table is an entity copy.
+    pub(crate) copy: Option<Box<crate::copies::CopyShape>>,
 }
 
 /// The rule that assigns a row to a partition.
@@ -82,7 +86,17 @@ impl Shape {
         let partitioning = Partitioning::of(table);
         let has_added_columns = table.columns.iter().any(|column| column.added > 0);
         let layout = table.layout.clone();
-        Shape { layout, kind, key, key_is_fixed, tail_is_text, partitioning, has_added_columns }
+        Shape {
+            layout,
+            kind,
+            key,
+            key_is_fixed,
+            tail_is_text,
+            partitioning,
+            has_added_columns,
+            copies: Vec::new(),
+            copy: None,
+        }
     }
 }
 
@@ -97,5 +111,7 @@ pub(crate) fn key_columns(table: &TableDef, columns: &[usize]) -> Vec<KeyColumn>
 /// Returns the shapes of all tables, indexed by table ID.
 pub(crate) fn shapes(catalog: &Catalog) -> Vec<Shape> {
     assert!(catalog.tables.len() <= usize::from(TableId::MAX), "too many tables: {}", catalog.tables.len());
-    catalog.tables.iter().map(Shape::new).collect()
+    let mut shapes = Vec::from_iter(catalog.tables.iter().map(Shape::new));
+    crate::copies::link_shapes(catalog, &mut shapes);
+    shapes
 }

@@ -45,11 +45,16 @@ impl HistorySlice {
 
 impl ReadSnapshot {
     /// Starts a sliced scan as of this snapshot, with about `rows` rows per slice. Returns `None` if the
-    /// table is not a history table or fits in one slice.
+    /// table is not a history table, has disk rows or fits in one slice.
     pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SliceCursor> {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
         let (from, layout_version) = (DirectoryNumber::default(), history.pages.layout_version.clone());
-        (history.count() > rows).then_some(SliceCursor { history: table, rows, from, layout_version })
+        (history.count() > rows && self.disk(table).is_none()).then_some(SliceCursor {
+            history: table,
+            rows,
+            from,
+            layout_version,
+        })
     }
 }
 

@@ -20,7 +20,7 @@ pub struct SweepCursor {
 
 impl Store {
     /// Visits the rows on the next `pages_max` pages until `visit` returns `false`. Pages are counted in
-    /// units of 4 KiB, rounded up to whole pages.
+    /// units of 4 KiB, rounded up to whole pages. See [`Store::sweep_disk`] for the rows on disk.
     ///
     /// Returns the cursor for the next call, or `None` at the end of the table. If `visit` stops early, the
     /// next call starts again at the beginning of that page.

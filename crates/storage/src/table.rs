@@ -9,6 +9,7 @@ use crate::{
     keying::Keying,
     shape::{Shape, key_column},
     stream::StreamRows,
+    tier::{DiskRows, FlushedTable, Generation},
     totals::TableTotals,
     view_plan::ViewPlan,
 };
@@ -29,6 +30,11 @@ pub(crate) struct Table {
     pub(crate) views: Vec<TableId>,
     /// Cached running totals for keys with many rows. Like indexes, they are updated on every write.
     pub(crate) totals: TableTotals,
+    /// The rows on disk. `body` and `indexes` cover only the other rows.
+    pub(crate) disk: Option<Box<DiskRows>>,
+    pub(crate) generation: Generation,
+    /// The flush whose install replaced this table.
+    pub(crate) flushed: Option<Box<FlushedTable>>,
 }
 
 #[derive(Debug)]
@@ -97,7 +103,16 @@ impl Table {
         let indexes: Vec<Index> =
             indexes.map(|(columns, unique)| Index::new(definition, columns, unique)).collect();
         let is_indexed = indexes.iter().any(Index::has_entries);
-        Table { body, indexes, is_indexed, views: Vec::new(), totals: TableTotals::default() }
+        Table {
+            body,
+            indexes,
+            is_indexed,
+            views: Vec::new(),
+            totals: TableTotals::default(),
+            disk: None,
+            generation: Generation::default(),
+            flushed: None,
+        }
     }
 
     /// Returns the rows of a keyed table or heap.

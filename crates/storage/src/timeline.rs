@@ -7,6 +7,7 @@ use crate::{
     index::{Index, ReverseEntries},
     key,
     local_timeline::{LocalTimeline, with_time},
+    tier::{Direction, RowStream},
     totals::Measure,
 };
 use smallvec::{SmallVec, smallvec};
@@ -50,7 +51,7 @@ impl<'a> Timeline<'a> {
     /// Returns whether any partition has cached totals for this key, which makes [`Timeline::totals`] cheap.
     #[inline]
     pub fn has_totals(&self, measure: &Measure) -> bool {
-        self.stores.iter().any(|store| store.table(self.table).totals.is_used())
+        self.stores.iter().any(|store| store.table(self.table).totals.has_measures())
             && self
                 .encoded_key()
                 .is_some_and(|key| self.locals(&key).any(|local| local.table.totals.contains(local, measure)))
@@ -86,7 +87,7 @@ impl<'a> Timeline<'a> {
         totals
     }
 
-    fn locals<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = LocalTimeline<'a, 'k>> {
+    pub(crate) fn locals<'k>(&self, key: &'k [u8]) -> impl Iterator<Item = LocalTimeline<'a, 'k>> {
         self.stores.iter().map(move |store| {
             let table = store.table(self.table);
             let index = self.index.map(|index| &table.indexes[index]).filter(|index| index.has_entries());
@@ -95,7 +96,7 @@ impl<'a> Timeline<'a> {
     }
 
     /// Encodes the key, or returns `None` if it is not a valid value of the key column.
-    fn encoded_key(&self) -> Option<Vec<u8>> {
+    pub(crate) fn encoded_key(&self) -> Option<Vec<u8>> {
         let column_type = self.locals(&[]).next()?.columns().key.column_type;
         let mut encoded = Vec::new();
         match (self.key, column_type.fixed_width()) {
@@ -121,19 +122,21 @@ struct Reader<'a, 'k> {
 enum Position<'a> {
     Row(RowRef<'a>, History<'a>),
     Entry(&'a Index, &'a [u8], ReverseEntries<'a>),
+    /// An index scan over a table with disk rows.
+    Tiers(RowRef<'a>, RowStream<'a>),
 }
 
 impl<'a, 'k> Reader<'a, 'k> {
     /// Creates a reader at the newest row at or before `until_us`, if there is one. `end` is the
     /// corresponding exclusive index bound.
     fn new(local: LocalTimeline<'a, 'k>, until_us: i64, end: Option<&[u8]>) -> Option<Reader<'a, 'k>> {
+        let no_row = RowRef { fixed: &[], tail: &[] };
         let position = match local.index {
-            Some(index) => Position::Entry(index, &[], index.entries_before(end)),
-            None => {
-                let history = local.table.history();
-                let rows = history.up_to(history.keying.probe_encoded(local.key), until_us);
-                Position::Row(RowRef { fixed: &[], tail: &[] }, rows)
+            Some(index) if local.table.disk.is_some() => {
+                Position::Tiers(no_row, local.index_rows(index, i64::MIN..=until_us, Direction::Backward))
             }
+            Some(index) => Position::Entry(index, &[], index.entries_before(end)),
+            None => Position::Row(no_row, local.table.history_up_to(local.key, until_us)),
         };
         let mut reader = Reader { local, time_us: until_us, position };
         reader.advance().map(|()| reader)
@@ -145,6 +148,10 @@ impl<'a, 'k> Reader<'a, 'k> {
                 *row = older.next()?;
                 self.local.table.history().time.read(row.fixed)
             }
+            Position::Tiers(row, older) => {
+                *row = self.local.table.disk.as_ref()?.pin(older.next()?);
+                self.local.columns().time.read(row.fixed)
+            }
             Position::Entry(_, entry, older) => {
                 *entry = older.next()?;
                 self.local.time_of(entry)?
@@ -155,7 +162,7 @@ impl<'a, 'k> Reader<'a, 'k> {
 
     fn visit(&self, mut visit: impl FnMut(RowRef<'a>) -> bool) -> bool {
         match self.position {
-            Position::Row(row, _) => visit(row),
+            Position::Row(row, _) | Position::Tiers(row, _) => visit(row),
             Position::Entry(index, entry, _) => match index.row_id(entry) {
                 Some(id) => visit(self.local.table.rows().rows.pages.row(id)),
                 None => index.history_rows_rev(self.local.table.history(), entry).all(visit),
@@ -165,7 +172,7 @@ impl<'a, 'k> Reader<'a, 'k> {
 }
 
 /// Returns the smallest byte string greater than all strings that start with `prefix`, if one exists.
-fn successor(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
+pub(crate) fn successor(mut prefix: Vec<u8>) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|byte| *byte != 0xFF)?;
     prefix.truncate(last + 1);
     prefix[last] += 1;

@@ -13,6 +13,7 @@ use crate::{
     key::{self, KeyColumn},
     key_totals::KeyTotals,
     local_timeline::LocalTimeline,
+    summaries::TableSummaries,
     table::Body,
 };
 use rustc_hash::{FxHashMap, FxHashSet};
@@ -24,6 +25,8 @@ use tollgate_schema::row::RowRef;
 
 /// The memory per covered row at which a key's totals are evicted.
 const ROW_BYTES_MAX: usize = 8;
+/// [`TableTotals::shrink_to`] keeps the keys with this many rows, which would be too slow to read again.
+const LARGE_KEY_ROWS: usize = 4096;
 /// Maximum number of cached measures per table. The least recently used measure is evicted first.
 const MEASURES_MAX: usize = 32;
 /// A measure is evicted when the number of writes since its last read reaches this constant plus the
@@ -78,7 +81,11 @@ pub(crate) struct TimelineColumns {
 /// The cached totals of one table. The mutex lets reads update the cache through a shared reference. It is
 /// never contended, because a partition runs on one thread.
 #[derive(Debug, Default)]
-pub(crate) struct TableTotals(OnceLock<Mutex<Vec<MeasureTotals>>>);
+pub(crate) struct TableTotals {
+    measures: OnceLock<Mutex<Vec<MeasureTotals>>>,
+    /// The other per-key cache, which follows the same writes.
+    pub(crate) summaries: TableSummaries,
+}
 
 #[derive(Debug)]
 struct MeasureTotals {
@@ -97,18 +104,29 @@ struct MeasureTotals {
 impl TableTotals {
     #[inline]
     pub(crate) fn is_used(&self) -> bool {
-        self.0.get().is_some()
+        self.has_measures() || self.summaries.is_used()
+    }
+
+    #[inline]
+    pub(crate) fn has_measures(&self) -> bool {
+        self.measures.get().is_some()
     }
 
     pub(crate) fn contains(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
-        self.is_used()
+        self.has_measures()
             && find(&mut self.lock(), local, measure)
                 .is_some_and(|cached| cached.keys.contains_key(local.key))
     }
 
+    /// Returns whether an encoded key of `column` has totals that cover at least `rows` rows.
+    pub(crate) fn covers(&self, column: KeyColumn, key: &[u8], rows: usize) -> bool {
+        let has_key = |cached: &MeasureTotals| cached.keys.get(key).is_some_and(|it| it.rows() >= rows);
+        self.has_measures() && self.lock().iter().any(|it| it.columns.key == column && has_key(it))
+    }
+
     /// Returns whether the budget allows another temporary key.
     pub(crate) fn has_budget(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
-        match self.is_used() {
+        match self.has_measures() {
             true => has_budget(&mut self.lock(), local, measure),
             false => has_budget(&mut [], local, measure),
         }
@@ -163,7 +181,8 @@ impl TableTotals {
 
     #[inline(never)]
     fn change(&mut self, row: RowRef<'_>, sign: i64, table_rows: usize) {
-        if let Some(Ok(measures)) = self.0.get_mut().map(Mutex::get_mut) {
+        self.summaries.change(row, sign);
+        if let Some(Ok(measures)) = self.measures.get_mut().map(Mutex::get_mut) {
             measures.retain_mut(|cached| {
                 let (key, time_us) =
                     (key::of_row(row, &[cached.columns.key]), cached.columns.time.read(row.fixed));
@@ -175,16 +194,34 @@ impl TableTotals {
                 return;
             }
         }
-        self.0.take();
+        self.measures.take();
+    }
+
+    /// Evicts the keys with the fewest rows until the totals fit in `bytes_max`. The limit per row does not
+    /// bound their memory if the rows are on disk.
+    pub(crate) fn shrink_to(&mut self, bytes_max: usize) {
+        let Some(Ok(measures)) = self.measures.get_mut().map(Mutex::get_mut) else { return };
+        let mut rows_min = 64;
+        while measures.iter().map(|cached| cached.bytes).sum::<usize>() > bytes_max
+            && rows_min <= LARGE_KEY_ROWS
+        {
+            for MeasureTotals { keys, bytes, .. } in measures.iter_mut() {
+                keys.retain(|_, totals| totals.rows() >= rows_min);
+                keys.shrink_to(2 * keys.len());
+                *bytes = keys.values().map(|totals| totals.counted_bytes).sum();
+            }
+            rows_min *= 2;
+        }
     }
 
     pub(crate) fn allocated_bytes(&self) -> u64 {
-        if self.is_used() { self.lock().iter().map(|cached| cached.bytes as u64).sum() } else { 0 }
+        let totals = self.has_measures().then(|| self.lock().iter().map(|cached| cached.bytes as u64).sum());
+        totals.unwrap_or(0) + self.summaries.allocated_bytes()
     }
 
     /// Locks the cache. If a reader panicked, the totals may be inconsistent, so the cache is cleared.
     fn lock(&self) -> MutexGuard<'_, Vec<MeasureTotals>> {
-        let mutex = self.0.get_or_init(Mutex::default);
+        let mutex = self.measures.get_or_init(Mutex::default);
         mutex.lock().unwrap_or_else(|poison| {
             mutex.clear_poison();
             let mut measures = poison.into_inner();

@@ -37,9 +37,11 @@ pub(crate) enum Inverse {
     ViewInsert,
     /// Restores the previous catalog. No payload.
     Catalog,
+    /// Removes the tombstone of a disk row. Payload: row image, locator, length of the locator.
+    DiskRestore,
 }
 
-const ALL: [Inverse; 11] = [
+const ALL: [Inverse; 12] = [
     Inverse::Remove,
     Inverse::Insert,
     Inverse::Replace,
@@ -51,6 +53,7 @@ const ALL: [Inverse; 11] = [
     Inverse::ViewRow,
     Inverse::ViewInsert,
     Inverse::Catalog,
+    Inverse::DiskRestore,
 ];
 
 /// Size of the trailer after each payload: length (4 bytes), table ID (2), operation (1) and padding (1).

@@ -88,6 +88,16 @@ impl StoredValues {
         true
     }
 
+    /// Adds a row of another multiset. Returns whether its key is new.
+    pub(crate) fn merge(&mut self, row: RowRef<'_>) -> bool {
+        let Some(&id) = self.ids.get(row.tail) else {
+            self.add(row.integer(0, COUNT_BYTES) as u64, row.tail);
+            return true;
+        };
+        crate::exact_sum::merge(self.rows.pages.fixed_mut(id), row.fixed);
+        false
+    }
+
     fn add(&mut self, count: u64, key: &[u8]) {
         let row = RowRef { fixed: &count.to_le_bytes(), tail: key };
         let id = self.rows.insert(row).expect("the multiset has enough row IDs for its source's rows");

@@ -48,6 +48,36 @@ pub(crate) fn accumulate(
     Ok(step_count(&mut image.fixed[plan.visible_width..][..COUNT_BYTES], retract))
 }
 
+/// Adds the aggregates of `other`, a stored row of the same group, to `image`. The caller must then call
+/// [`discount_value`] for each distinct value that both rows have counted.
+pub(crate) fn merge(plan: &ViewPlan, image: &mut RowBuf, other: RowRef<'_>) -> Result<(), Overflow> {
+    let add = |image: &mut RowBuf, at: usize, bytes: usize| {
+        exact_sum::merge(&mut image.fixed[at..][..bytes], &other.fixed[at..][..bytes]);
+    };
+    add(image, plan.visible_width, COUNT_BYTES);
+    for aggregate in plan.aggregates.iter().filter(|aggregate| !is_null(other, aggregate.target)) {
+        match (aggregate.kind, aggregate.target.slot) {
+            (AggregateKind::Count | AggregateKind::CountDistinct, Slot::Fixed { offset }) => {
+                add(image, offset as usize, COUNT_BYTES);
+            }
+            (AggregateKind::Sum { state }, _) => {
+                let column = aggregate.column.expect("a sum has a column");
+                add(image, state, COUNT_BYTES);
+                add(image, state + COUNT_BYTES, exact_sum::sum_bytes(column.column_type));
+                write_visible_sum(aggregate, state, image)?;
+            }
+            _ => update_extreme(aggregate, aggregate.target, image, other),
+        }
+    }
+    Ok(())
+}
+
+/// Decrements the COUNT(DISTINCT) aggregate of `value`, a multiset key without its group key.
+pub(crate) fn discount_value(plan: &ViewPlan, image: &mut RowBuf, value: &[u8]) {
+    let position = u16::from_be_bytes([value[0], value[1]]) >> 1;
+    step_count(target(&plan.aggregates[usize::from(position)], image), true);
+}
+
 /// Increments or decrements a counter and returns its new value.
 fn step_count(count: &mut [u8], retract: bool) -> u64 {
     let old = u64::from_le_bytes((&*count).try_into().expect("eight bytes"));

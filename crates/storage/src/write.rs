@@ -26,6 +26,7 @@ impl Store {
     pub fn insert(&mut self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
         self.assert_image(table, row);
         self.guard_row(table, row)?;
+        self.check_tiered_key(table, row, None)?;
         let id = self.add(table, row)?;
         if self.is_recording {
             match self.table(table).body {
@@ -33,6 +34,7 @@ impl Store {
                 _ => self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]),
             }
             Effect::Put { table, row }.push(&mut self.effects);
+            self.queue_copy_change(table, None, Some(row));
         }
         Ok(())
     }
@@ -42,6 +44,8 @@ impl Store {
         self.assert_image(table, row);
         self.guard_row(table, row)?;
         let old = self.row(table, id).to_buf();
+        self.check_tiered_key(table, row, Some(old.as_ref()))?;
+        let id = self.move_to_memory(table, id)?;
         self.replace(table, id.0, old.as_ref(), row)?;
         if self.is_recording {
             let id = id.0.to_le_bytes();
@@ -49,6 +53,7 @@ impl Store {
             let moved = !self.table(table).rows().same_key(old.as_ref(), row);
             self.push_delete(table, old.as_ref(), moved);
             Effect::Put { table, row }.push(&mut self.effects);
+            self.queue_copy_change(table, Some(old.as_ref()), Some(row));
         }
         Ok(())
     }
@@ -59,6 +64,10 @@ impl Store {
         self.guard_space()?;
         self.guard_table(table)?;
         let target = &mut self.tables[usize::from(table)];
+        if target.is_pinned(id) {
+            let tail = target.pinned_row(id).tail.to_vec();
+            return self.update(table, id, RowRef { fixed, tail: &tail });
+        }
         let Body::Rows(rows) = &mut target.body else { panic!("table {table} is not a keyed table or heap") };
         // Resolving the tail may miss the cache, so skip it unless a key or index could need it.
         let key_is_fixed = self.shapes[usize::from(table)].key_is_fixed;
@@ -75,6 +84,7 @@ impl Store {
         let new = RowRef { fixed, tail: old.tail };
         let needs_full_update = rows.keying.is_none()
             || !target.views.is_empty()
+            || !self.shapes[usize::from(table)].copies.is_empty()
             || !rows.same_key(old, new)
             || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))
             || !key_is_fixed;
@@ -93,6 +103,7 @@ impl Store {
     /// Deletes a row of a keyed table or a heap.
     pub fn delete(&mut self, table: TableId, id: RowId) -> Result<(), WriteError> {
         self.guard_table(table)?;
+        let id = self.move_to_memory(table, id)?;
         let old = self.row(table, id).to_buf();
         self.change_views(table, old.as_ref(), true)?;
         let target = self.table_mut(table);
@@ -101,6 +112,7 @@ impl Store {
         if self.is_recording {
             self.undo.push(Inverse::Insert, table, &[&old.fixed, &old.tail, &id.0.to_le_bytes()]);
             self.push_delete(table, old.as_ref(), true);
+            self.queue_copy_change(table, Some(old.as_ref()), None);
         }
         Ok(())
     }
@@ -116,8 +128,8 @@ impl Store {
                 self.table_mut(table).history_mut().chunks.pages.layout_version.bump();
                 self.delete_from_history(table, row)
             }
-            _ => match self.table(table).rows().find_matching(row) {
-                Some(id) => self.delete(table, RowId(id)).map(|()| true),
+            _ => match self.table(table).find_matching(row) {
+                Some(id) => self.delete(table, id).map(|()| true),
                 None => Ok(false),
             },
         }
@@ -129,7 +141,8 @@ impl Store {
         history: TableId,
         row: RowRef<'_>,
     ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
-        self.table(history).history().rows_at_same_time(row)
+        let disk = self.disk(history).map(|disk| disk.rows_at_same_time(row));
+        self.table(history).history().rows_at_same_time(row).chain(disk.into_iter().flatten())
     }
 
     /// Deletes an expired history row. Unlike [`Store::delete_equal`], this does not invalidate [sliced
@@ -141,6 +154,15 @@ impl Store {
     }
 
     fn delete_from_history(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
+        let is_found = self.delete_from_memory(table, row)? || self.delete_from_disk(table, row);
+        if is_found && self.is_recording {
+            Effect::DeleteEqual { table, row }.push(&mut self.effects);
+            self.queue_copy_change(table, Some(row), None);
+        }
+        Ok(is_found)
+    }
+
+    fn delete_from_memory(&mut self, table: TableId, row: RowRef<'_>) -> Result<bool, WriteError> {
         let Some(equals_after) = self.table_mut(table).history_mut().remove_equal(row) else {
             return Ok(false);
         };
@@ -152,7 +174,6 @@ impl Store {
         if self.is_recording {
             let count = (equals_after as u32).to_le_bytes();
             self.undo.push(Inverse::HistoryInsert, table, &[row.fixed, row.tail, &count]);
-            Effect::DeleteEqual { table, row }.push(&mut self.effects);
         }
         Ok(true)
     }

@@ -3,7 +3,7 @@
 //! Each step of a search is likely to miss the cache. Running one step for all keys before starting the next
 //! lets the CPU overlap the misses.
 
-use super::{History, HistoryRows};
+use super::{HistoryRows, MemoryHistory};
 use crate::{
     chunks::{Chunk, ChunkId, NO_CHUNK},
     cpu_cache::{BATCH_KEYS, prefetch_entry, prefetch_lines},
@@ -17,7 +17,7 @@ type PerSearch<T> = ArrayVec<T, BATCH_KEYS>;
 
 impl HistoryRows {
     /// Runs [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] pairs of key and timestamp.
-    pub(crate) fn up_to_each(&self, searches: &[(Probe<'_>, i64)]) -> PerSearch<History<'_>> {
+    pub(crate) fn up_to_each(&self, searches: &[(Probe<'_>, i64)]) -> PerSearch<MemoryHistory<'_>> {
         let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
         searches.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
         // Match by hash tag only, because comparing keys would have to wait for the chunk to load from
@@ -30,7 +30,7 @@ impl HistoryRows {
         self.follow_older_links(&mut chunks, &times_us);
 
         let mut found: PerSearch<_> =
-            chunks.iter().map(|chunk| History::new(pages, *chunk, self.time)).collect();
+            chunks.iter().map(|chunk| MemoryHistory::new(pages, *chunk, self.time)).collect();
         let counts =
             partition_points(found.iter().map(|history| history.rows.len() / width), |search, row| {
                 self.time.read(&found[search].rows[row * width..]) <= times_us[search]

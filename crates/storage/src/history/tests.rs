@@ -23,7 +23,7 @@ fn row(key: i32, time: i64, number: i32, has_tails: bool) -> RowBuf {
     row
 }
 
-fn key_history(history: &HistoryRows, key: i32) -> History<'_> {
+fn key_history(history: &HistoryRows, key: i32) -> MemoryHistory<'_> {
     history.rows_of(history.keying.probe_integer(i64::from(key)).expect("an integer key"))
 }
 
@@ -38,7 +38,7 @@ fn check(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
         history.scan(probe, -1, end, &mut 3, |time, row| oldest_first.push((time, row.to_buf())));
         assert_eq!(&oldest_first, rows);
         let mut expected = found;
-        found.visit(|row| expected.next() == Some(row));
+        crate::History::in_memory(found).visit(|row| expected.next() == Some(row));
         assert_eq!(expected.next(), None);
         assert_eq!(found.is_empty(), rows.is_empty());
         assert!(found.eq(rows.iter().rev().map(|(_, row)| row.as_ref())));

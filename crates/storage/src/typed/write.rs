@@ -97,7 +97,7 @@ fn delete_extended(store: &mut Store, table: TableId, row: RowRef<'_>) -> Result
     // History scans return each key's rows newest first, so this finds the last match, as
     // `Store::delete_equal` does.
     let found: Option<RowBuf> = store
-        .scan(table)
+        .stream_rows(table)
         .map(|extended| extended.row().to_buf())
         .find(|extended| is_match(&extended.as_ref()));
     found.map_or(Ok(false), |extended| store.delete_equal(table, extended.as_ref()))

@@ -4,8 +4,9 @@
 //! A replica that applies the effects and a store loaded from a snapshot must both match, and rollback must
 //! restore the previous state. Some of the schema changes are prepared in advance.
 
+use crate::flusher::Flusher;
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound::Unbounded, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     ddl, record,
@@ -32,6 +33,8 @@ struct Run {
     store: Store,
     replica: Store,
     last_name: u32,
+    /// The disks of the store and the replica, if their tables are tiered.
+    flushers: Option<[Flusher; 2]>,
 }
 
 const TYPES: [&str; 10] = [
@@ -56,7 +59,7 @@ impl Run {
         let catalog = Arc::new(Catalog::default());
         let model = Model { catalog: catalog.clone(), rows: BTreeMap::new() };
         let (store, replica) = (Store::new(catalog.clone()), Store::new(catalog));
-        Run { random: SmallRng::seed_from_u64(seed), model, store, replica, last_name: 0 }
+        Run { random: SmallRng::seed_from_u64(seed), model, store, replica, last_name: 0, flushers: None }
     }
 
     fn name(&mut self, prefix: &str) -> String {
@@ -168,6 +171,13 @@ impl Run {
     }
 
     fn write(&mut self) {
+        if let Some([leader, follower]) = &mut self.flushers {
+            leader.step(&mut self.store);
+            follower.step(&mut self.replica);
+            if self.random.random_ratio(1, 20) {
+                self.replica = follower.reload(&self.replica);
+            }
+        }
         let Some(table) = self.random_table() else { return };
         let id = self.model.catalog.find(&table.name).expect("the table exists");
         let rows = &self.model.rows[&table.name];
@@ -213,6 +223,10 @@ impl Run {
         for (name, rows) in &self.model.rows {
             let id = self.model.catalog.find(name).expect("every model table is in the catalog");
             assert_eq!(stored(&self.store, id), sorted(rows.clone()), "{name}");
+            assert_eq!(self.store.freeze().table_digest(id), self.replica.freeze().table_digest(id));
+            for index in 0..self.model.catalog.table(id).indexes.len() {
+                assert_eq!(self.store.index_range(id, index, Unbounded, Unbounded).count(), rows.len());
+            }
         }
     }
 
@@ -271,8 +285,9 @@ fn sorted(mut rows: Vec<Row>) -> Vec<Row> {
 
 #[test]
 fn random_schema_changes_match_model() {
-    for seed in 0..60 {
+    for seed in 0..120 {
         let mut run = Run::new(seed);
+        run.flushers = (seed >= 60).then(|| [seed, !seed].map(Flusher::new));
         for _ in 0..80 {
             if run.random.random_range(0..5) == 0 {
                 run.change_schema()

@@ -8,7 +8,10 @@ use tollgate_schema::{
     record,
     row::{RowBuf, RowRef},
 };
-use tollgate_storage::{ReadSnapshot, RowCow, Store};
+use tollgate_storage::{
+    ReadSnapshot, RowCow, Store,
+    tier::{Direction, RowStream},
+};
 
 fn sorted(rows: impl Iterator<Item = RowBuf>) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut rows: Vec<_> = rows.map(|row| (row.fixed, row.tail)).collect();
@@ -18,6 +21,36 @@ fn sorted(rows: impl Iterator<Item = RowBuf>) -> Vec<(Vec<u8>, Vec<u8>)> {
 
 fn bufs<'a>(rows: impl Iterator<Item = RowRef<'a>>) -> Vec<RowBuf> {
     rows.map(|row| row.to_buf()).collect()
+}
+
+/// Checks a stream in both directions. `expected` is in ascending order.
+fn check_directions<'a>(expected: &[RowBuf], rows: impl Fn(Direction) -> RowStream<'a>) {
+    let owned = |direction| rows(direction).map(|row| row.row().to_buf());
+    assert!(owned(Direction::Forward).eq(expected.iter().cloned()));
+    assert!(owned(Direction::Backward).eq(expected.iter().rev().cloned()));
+}
+
+/// Checks the streaming reads of a table.
+fn check_readers(model: &Model, store: &Store, table: TableId) {
+    let (def, snapshot) = (model.def(table), store.freeze());
+    for reader in [store.reader(table), snapshot.reader(table)] {
+        let mut rows = Vec::new();
+        let visited = reader.visit::<()>(&mut |batch| {
+            rows.extend(bufs(batch.drain(..)));
+            Ok(())
+        });
+        visited.unwrap();
+        check_scan(model, table, rows.into_iter().map(RowCow::Computed));
+        if let Some(primary) = &def.primary_key {
+            for row in model.rows(table) {
+                assert_eq!(reader.get(&key(def, &primary.columns, row)).unwrap().row(), row.as_ref());
+            }
+        } else {
+            for (key, rows) in model.histories(table) {
+                check_directions(&rows, |direction| reader.history(&key, i64::MIN..=i64::MAX, direction));
+            }
+        }
+    }
 }
 
 /// Checks a full scan of a table, stream or view.
@@ -81,6 +114,9 @@ fn check_table(model: &Model, store: &Store, table: TableId, random: &mut SmallR
             assert_eq!(store.row(table, id), row.as_ref());
         }
     }
+    if store.has_disk_rows(table) {
+        check_readers(model, store, table);
+    }
     if model.history(table).is_some() {
         check_history(model, store, table, random);
     }
@@ -105,6 +141,12 @@ fn check_history(model: &Model, store: &Store, table: TableId, random: &mut Smal
         let early: Vec<_> = early.collect();
         let found = store.history_bytes(table, &key_bytes).up_to(until);
         assert_eq!(found.len(), early.len());
+        let mut expected = early.iter();
+        found.visit(|row| {
+            assert_eq!(Some(row), expected.next().map(|row| row.as_ref()));
+            true
+        });
+        assert_eq!(expected.next(), None);
         assert!(found.eq(early.into_iter().map(RowBuf::as_ref)));
     }
 }
@@ -137,6 +179,11 @@ fn check_index(
         let to = if round == 0 && from != Bound::Unbounded { from.clone() } else { bound() };
         let (from, to) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
         let found = bufs(store.index_range(table, index, from, to));
+        if store.has_disk_rows(table) {
+            for reader in [store.reader(table), store.freeze().reader(table)] {
+                check_directions(&found, |direction| reader.index_range(index, from, to, direction));
+            }
+        }
         let is_within = |key: &Vec<u8>| {
             let above = match from {
                 Bound::Unbounded => true,

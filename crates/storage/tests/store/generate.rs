@@ -78,6 +78,15 @@ pub(crate) fn catalog() -> Arc<Catalog> {
     Arc::new(ddl::parse(DDL).expect("the DDL is valid"))
 }
 
+/// Returns the catalog without the stored views and constraints that keep its tables in memory.
+pub(crate) fn tiered_catalog() -> Arc<Catalog> {
+    let kept = |statement: &&str| {
+        !statement.contains("VIEW") || statement.contains("tap_seconds") || statement.contains("tap_windows")
+    };
+    let text = String::from_iter(DDL.split_inclusive(';').filter(kept));
+    Arc::new(ddl::parse(&text.replace(", CONSTRAINT numbers UNIQUE (number, card)", "")).unwrap())
+}
+
 /// Generates a random row for a table or stream.
 pub(crate) fn row(catalog: &Catalog, table: TableId, random: &mut SmallRng) -> RowBuf {
     let mut row = RowBuf::default();

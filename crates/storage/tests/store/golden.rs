@@ -34,7 +34,7 @@ fn tap(card: i32, time_us: i64, code: i8) -> RowBuf {
     row(&[&card.to_le_bytes(), &time_us.to_le_bytes(), &code.to_le_bytes()], &[])
 }
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().fold(String::new(), |mut text, byte| {
         write!(text, "{byte:02x}").expect("writing to a string never fails");
         text
@@ -93,7 +93,7 @@ fn changed() -> (Store, String) {
 }
 
 /// Parses lines of the form `label: hex`.
-fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
+pub(crate) fn lines(text: &str) -> impl Iterator<Item = (&str, Vec<u8>)> {
     text.lines().map(|line| {
         let (label, digits) = line.split_once(": ").expect("a line has a colon");
         let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("two digits");

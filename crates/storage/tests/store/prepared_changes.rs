@@ -1,6 +1,7 @@
 //! Tests for schema changes that are prepared during concurrent writes. The result must match an unprepared
 //! change and replicate to a follower, and rollback must restore the previous state.
 
+use crate::flusher::Flusher;
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 use std::sync::Arc;
 use tollgate_schema::{
@@ -50,6 +51,8 @@ struct Run {
     random: SmallRng,
     store: Store,
     follower: Store,
+    /// The disk of the store, if its tables are tiered.
+    flusher: Option<Flusher>,
 }
 
 fn copy(store: &Store) -> Store {
@@ -72,7 +75,7 @@ impl Run {
     fn new(seed: u64) -> Run {
         let catalog = Arc::new(ddl::parse(DDL).expect("valid DDL"));
         let (store, follower) = (Store::new(catalog.clone()), Store::new(catalog));
-        Run { random: SmallRng::seed_from_u64(seed), store, follower }
+        Run { random: SmallRng::seed_from_u64(seed), store, follower, flusher: None }
     }
 
     /// Generates a random row. There are few keys and timestamps, so collisions are common.
@@ -101,6 +104,9 @@ impl Run {
     }
 
     fn write(&mut self) {
+        if let Some(flusher) = self.flusher.as_mut().filter(|_| self.random.random_ratio(1, 4)) {
+            flusher.step(&mut self.store);
+        }
         let name =
             *["keyed", "heap", "history", "history"].choose(&mut self.random).expect("the list is not empty");
         let table = self.store.catalog().find(name).expect("the table exists");
@@ -247,6 +253,20 @@ fn prepared_change_matches_direct_change() {
             run.work(300);
             run.change(statement);
         }
+    }
+}
+
+#[test]
+fn prepared_change_of_tiered_tables_matches_direct_change() {
+    for (seed, statement) in (0..32).zip(CHANGES.iter().cycle()) {
+        let (mut run, mut flusher) = (Run::new(seed), Flusher::new(seed));
+        let catalog = changed(run.store.catalog(), "DROP VIEW sums; DROP VIEW per_s; DROP INDEX keyed_n");
+        run.store.change_catalog(&catalog, NOW_US).unwrap();
+        run.work(150);
+        flusher.spill(&mut run.store);
+        run.flusher = Some(flusher);
+        run.work(30);
+        run.change(statement.trim_start_matches("DROP VIEW sums; "));
     }
 }
 

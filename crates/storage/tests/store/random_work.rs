@@ -3,6 +3,7 @@
 
 use crate::{
     compare::{check_snapshot, check_store},
+    flusher::Flusher,
     generate,
     model::{Model, is_fixed, key},
 };
@@ -24,6 +25,8 @@ pub(crate) struct Workload {
     blocks: VecDeque<Block>,
     frozen: Vec<(ReadSnapshot, Model, u64)>,
     rejections: u32,
+    /// The disks of the leader and the follower, if their tables are tiered.
+    flushers: Option<[Flusher; 2]>,
 }
 
 struct Block {
@@ -44,6 +47,7 @@ impl Workload {
             blocks: VecDeque::new(),
             frozen: Vec::new(),
             rejections: 0,
+            flushers: None,
         }
     }
 
@@ -205,6 +209,11 @@ impl Workload {
             check_snapshot(&model, &frozen);
             let loaded = reload(&self.catalog, &frozen);
             assert_eq!(loaded.state_digest(), digest);
+            for table in
+                (0..self.catalog.tables.len() as TableId).filter(|table| frozen.has_disk_rows(*table))
+            {
+                assert_eq!(frozen.table_digest(table), loaded.freeze().table_digest(table));
+            }
             check_store(&model, &loaded, &mut self.random);
             if self.blocks.is_empty() && self.random.random() {
                 // Simulate a follower that installs a snapshot and then continues to replicate.
@@ -232,6 +241,13 @@ impl Workload {
     }
 
     fn step(&mut self) {
+        if let Some([leader, follower]) = &mut self.flushers {
+            leader.step(&mut self.store);
+            follower.step(&mut self.follower);
+            if self.random.random_ratio(1, 40) {
+                self.follower = follower.reload(&self.follower);
+            }
+        }
         match self.random.random_range(0..20) {
             0..10 => self.block(),
             10..18 => self.commit(),
@@ -260,6 +276,16 @@ fn work(seed: u64, steps: u32) {
             || model_rows.rows.len() + model_rows.appended.len() > 0
     };
     assert!(work.model.tables.iter().enumerate().all(is_used), "every table should have rows");
+}
+
+#[test]
+fn tiered_workload_matches_model() {
+    for seed in 0..2 {
+        let mut work = Workload::new(generate::tiered_catalog(), seed);
+        work.flushers = Some([seed, !seed].map(Flusher::new));
+        work.run(300);
+        assert!((0..6).all(|table| work.store.has_disk_rows(table)));
+    }
 }
 
 #[test]

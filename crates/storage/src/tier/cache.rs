@@ -1,0 +1,230 @@
+//! The node-wide cache of history segments.
+//!
+//! Each version of a table's disk rows has its own [`TableCache`], so entries never become stale. A flush
+//! carries the segments over to the next version. All table caches share one budget, which is enforced by
+//! the clock algorithm.
+
+use super::segment::Segment;
+use crate::id_table::bytes_hash;
+use rustc_hash::FxHashMap;
+use smallvec::SmallVec;
+use std::{
+    collections::VecDeque,
+    ops::RangeInclusive,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+const SEGMENT_BYTES_MAX: u64 = 8 << 10;
+const SORT_BYTES_MAX: u64 = 16 << 20;
+/// The clock hand passes over all segments of a large table in this many turns.
+const TURNS_PER_ROTATION: usize = 256;
+/// The number of segments that a flush lists before it lets readers have the lock.
+const LIST_BATCH: usize = 1024;
+/// Hits are counted per table and reported in batches, so that threads do not contend for the counter.
+const HITS_PER_REPORT: u64 = 64;
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A cache of decoded history rows with a limit on its total size.
+#[derive(Debug, Default)]
+pub struct SegmentCache {
+    capacity_bytes: AtomicU64,
+    /// The size of all segments in existence, including those that are evicted but still pinned.
+    pub(super) bytes: AtomicU64,
+    hits: AtomicU64,
+    misses: AtomicU64,
+    evictions: AtomicU64,
+    tables: Mutex<VecDeque<Weak<TableCache>>>,
+}
+
+/// The size of a [`SegmentCache`] and its counters since creation.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CacheStats {
+    pub bytes: u64,
+    pub capacity_bytes: u64,
+    pub hits: u64,
+    pub misses: u64,
+    pub evictions: u64,
+}
+
+impl SegmentCache {
+    pub fn new(capacity_bytes: u64) -> Arc<SegmentCache> {
+        Arc::new(SegmentCache { capacity_bytes: capacity_bytes.into(), ..SegmentCache::default() })
+    }
+
+    /// Changes the capacity and evicts any excess.
+    pub fn set_capacity(&self, capacity_bytes: u64) {
+        self.capacity_bytes.store(capacity_bytes, Relaxed);
+        self.evict_to(capacity_bytes);
+    }
+
+    /// Evicts all segments.
+    pub fn clear(&self) {
+        self.evict_to(0);
+    }
+
+    pub fn stats(&self) -> CacheStats {
+        let tables: Vec<_> = lock(&self.tables).iter().filter_map(Weak::upgrade).collect();
+        tables.iter().for_each(|table| lock(&table.segments).report_hits(self));
+        CacheStats {
+            bytes: self.bytes.load(Relaxed),
+            capacity_bytes: self.capacity_bytes.load(Relaxed),
+            hits: self.hits.load(Relaxed),
+            misses: self.misses.load(Relaxed),
+            evictions: self.evictions.load(Relaxed),
+        }
+    }
+
+    /// Returns the size at which a segment ends. Even a small cache holds many segments.
+    pub(super) fn segment_bytes(&self) -> usize {
+        (self.capacity_bytes.load(Relaxed) / 256).clamp(1, SEGMENT_BYTES_MAX) as usize
+    }
+
+    /// Returns the size of the index entries that a scan of a whole table may sort at a time.
+    pub(super) fn sort_bytes(&self) -> usize {
+        (self.capacity_bytes.load(Relaxed) / 4).clamp(1024, SORT_BYTES_MAX) as usize
+    }
+
+    /// Returns an equal share of the capacity for each tiered table of each partition.
+    pub(super) fn bytes_per_table(&self) -> usize {
+        self.capacity_bytes.load(Relaxed) as usize / lock(&self.tables).len().max(1)
+    }
+
+    fn evict_to(&self, bytes: u64) {
+        let mut empty_tables = 0;
+        while self.bytes.load(Relaxed) > bytes {
+            let mut tables = lock(&self.tables);
+            if empty_tables >= tables.len() {
+                return;
+            }
+            tables.rotate_left(1);
+            let table = tables[0].upgrade();
+            drop(tables);
+            empty_tables =
+                if table.is_some_and(|table| table.advance_clock()) { 0 } else { empty_tables + 1 };
+        }
+    }
+}
+
+/// The cached segments of one version of one table.
+#[derive(Debug)]
+pub(super) struct TableCache {
+    pub(super) shared: Arc<SegmentCache>,
+    segments: Mutex<Segments>,
+}
+
+/// The segments of one key in time order. They do not overlap.
+type KeySegments = SmallVec<[Arc<Segment>; 2]>;
+
+#[derive(Debug, Default)]
+struct Segments {
+    by_key: FxHashMap<SmallVec<[u8; 24]>, KeySegments>,
+    clock: VecDeque<Arc<Segment>>,
+    unreported_hits: u64,
+}
+
+impl Segments {
+    fn report_hits(&mut self, shared: &SegmentCache) {
+        shared.hits.fetch_add(std::mem::take(&mut self.unreported_hits), Relaxed);
+    }
+
+    fn find(&self, key: &[u8], time_us: i64) -> Result<Arc<Segment>, RangeInclusive<i64>> {
+        let segments = self.by_key.get(key).map_or(&[][..], |segments| segments);
+        let (earlier, later) = segments.split_at(segments.partition_point(|segment| segment.to_us < time_us));
+        match later.first() {
+            Some(segment) if segment.from_us <= time_us => Ok(segment.clone()),
+            next => {
+                let from_us = earlier.last().map_or(i64::MIN, |segment| segment.to_us + 1);
+                Err(from_us..=next.map_or(i64::MAX, |segment| segment.from_us - 1))
+            }
+        }
+    }
+}
+
+impl TableCache {
+    pub(super) fn new(shared: &Arc<SegmentCache>) -> Arc<TableCache> {
+        let table = Arc::new(TableCache { shared: shared.clone(), segments: Mutex::default() });
+        let mut tables = lock(&shared.tables);
+        tables.retain(|table| table.strong_count() > 0);
+        tables.push_back(Arc::downgrade(&table));
+        table
+    }
+
+    /// Returns the segment that covers `time_us`, or else the uncached time range around it.
+    pub(super) fn get(&self, key: &[u8], time_us: i64) -> Result<Arc<Segment>, RangeInclusive<i64>> {
+        let mut segments = lock(&self.segments);
+        let segment =
+            segments.find(key, time_us).inspect_err(|_| _ = self.shared.misses.fetch_add(1, Relaxed))?;
+        segment.is_referenced.store(true, Relaxed);
+        segments.unreported_hits += 1;
+        if segments.unreported_hits == HITS_PER_REPORT {
+            segments.report_hits(&self.shared);
+        }
+        Ok(segment)
+    }
+
+    /// Like `get`, but does not count as a hit or miss.
+    pub(super) fn peek(&self, key: &[u8], time_us: i64) -> Option<Arc<Segment>> {
+        lock(&self.segments).find(key, time_us).ok().inspect(|it| it.is_referenced.store(true, Relaxed))
+    }
+
+    /// Adds a segment, unless another thread has added an overlapping one.
+    pub(super) fn insert(&self, segment: &Arc<Segment>) {
+        let mut segments = lock(&self.segments);
+        let of_key = segments.by_key.entry(segment.key.clone()).or_default();
+        let at = of_key.partition_point(|other| other.to_us < segment.from_us);
+        if of_key.get(at).is_none_or(|next| next.from_us > segment.to_us) {
+            of_key.insert(at, segment.clone());
+            segments.clock.push_back(segment.clone());
+        }
+        drop(segments);
+        self.shared.evict_to(self.shared.capacity_bytes.load(Relaxed));
+    }
+
+    /// Lists the segments by key, newest first, without preventing their eviction. Concurrent evictions may
+    /// cause omissions and duplicates.
+    pub(super) fn list(&self) -> impl Iterator<Item = Arc<Segment>> {
+        let (mut listed, len) = (Vec::new(), lock(&self.segments).clock.len());
+        for first in (0..len).step_by(LIST_BATCH) {
+            let entry = |it: &Arc<Segment>| ((bytes_hash(&it.key), it.to_us), Arc::downgrade(it));
+            listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));
+        }
+        listed.sort_unstable_by_key(|(order, _)| *order);
+        listed.into_iter().rev().filter_map(|(_, segment)| segment.upgrade())
+    }
+
+    /// Passes over a few segments and evicts those unused since the last pass. Returns `false` if there are
+    /// no segments.
+    fn advance_clock(&self) -> bool {
+        let Segments { by_key, clock, .. } = &mut *lock(&self.segments);
+        for _ in 0..=clock.len() / TURNS_PER_ROTATION {
+            let Some(segment) = clock.pop_front() else { return false };
+            if segment.is_referenced.swap(false, Relaxed) {
+                clock.push_back(segment);
+                continue;
+            }
+            let of_key = by_key.get_mut(&segment.key).expect("every segment is listed under its key");
+            of_key.remove(of_key.partition_point(|other| other.to_us < segment.from_us));
+            if of_key.is_empty() {
+                by_key.remove(&segment.key);
+            }
+            self.shared.evictions.fetch_add(1, Relaxed);
+        }
+        if clock.capacity() > 4 * clock.len() {
+            clock.shrink_to_fit();
+            by_key.shrink_to_fit();
+        }
+        true
+    }
+}
+
+impl Drop for TableCache {
+    fn drop(&mut self) {
+        lock(&self.segments).report_hits(&self.shared);
+    }
+}

@@ -1,0 +1,159 @@
+//! Finds expired disk rows in bounded steps.
+
+use super::{
+    Direction, DiskRows, DiskTable,
+    format::{KeyRange, ROWS},
+};
+use crate::{
+    Store,
+    key::{self, KeyColumn},
+    shape::key_column,
+};
+use tollgate_schema::{
+    catalog::{TableDef, TableId},
+    row::{RowBuf, RowRef, Slot},
+};
+
+/// The maximum number of entries in [`Restored`].
+const RESTORED_MAX: usize = 64;
+
+/// The position at which [`Store::sweep_disk`] resumes.
+#[derive(Clone, Debug, Default)]
+pub struct DiskSweep {
+    /// The table's stamp and its number of restored rows at the last step.
+    version: (u64, u64),
+    /// The keyspace and column of the last step.
+    path: Option<(u16, Slot)>,
+    /// The first key that has not been examined.
+    from: Vec<u8>,
+    /// The lowest value that remains, if it is known. Until it expires, a step reads nothing.
+    next_value: Option<i64>,
+}
+
+/// The deletes that were rolled back, which a sweep may have passed. Each entry has a serial number, and a
+/// lower bound on the expiry column of the rows restored after the previous entry. Both are ascending.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Restored(Vec<(u64, i64)>);
+
+impl Restored {
+    fn count(&self) -> u64 {
+        self.0.last().map_or(0, |(serial, _)| *serial)
+    }
+
+    pub(super) fn push(&mut self, value: i64) {
+        let serial = self.count() + 1;
+        self.0.retain(|(_, lowest)| *lowest < value);
+        self.0.push((serial, value));
+        if self.0.len() > RESTORED_MAX {
+            self.0[0].0 = self.0.remove(1).0;
+        }
+    }
+
+    /// Returns a lower bound for the rows after the first `count`.
+    fn lowest_since(&self, count: u64) -> i64 {
+        let none = if count == self.count() { i64::MAX } else { i64::MIN };
+        self.0.iter().find(|(serial, _)| *serial > count).map_or(none, |(_, lowest)| *lowest)
+    }
+}
+
+/// Returns the value of an integer or timestamp column.
+pub(super) fn integer(row: RowRef<'_>, column: KeyColumn) -> i64 {
+    let (Slot::Fixed { offset }, Some(width)) = (column.slot, column.width()) else {
+        unreachable!("integers and timestamps have a fixed width")
+    };
+    row.integer(offset as usize, width)
+}
+
+/// Returns the NULL sentinel of an integer or timestamp column.
+pub(super) fn null_of(column: KeyColumn) -> i64 {
+    i64::MIN >> (64 - 8 * column.width().expect("integers and timestamps have a fixed width"))
+}
+
+fn encode(value: i64, column: KeyColumn) -> Vec<u8> {
+    let mut encoded = Vec::new();
+    key::push_integer(value.clamp(null_of(column) + 1, !null_of(column)), column.column_type, &mut encoded);
+    encoded
+}
+
+impl DiskTable {
+    /// Returns the column by which [`Store::sweep_disk`] finds rows.
+    pub(super) fn expiry_column(&self, table: &TableDef) -> Option<KeyColumn> {
+        self.metadata.order.or_else(|| Some(key_column(table, table.ttl.as_ref()?.column)))
+    }
+}
+
+impl DiskSweep {
+    /// Moves back if rows may have appeared before the position.
+    fn rewind(&mut self, disk: &DiskRows, space: u16, column: KeyColumn, is_sorted: bool) {
+        let (version, path) =
+            ((disk.table.metadata.stamp, disk.restored.count()), Some((space, column.slot)));
+        if (self.version, self.path) == (version, path) {
+            return;
+        }
+        let flushed = match disk.table.last_flush {
+            _ if self.version.0 == version.0 => i64::MAX,
+            Some((stamp, lowest)) if self.version.0 == stamp => lowest,
+            _ => i64::MIN,
+        };
+        let lowest = flushed.min(disk.restored.lowest_since(self.version.1));
+        let from = match (self.path == path, is_sorted) {
+            (true, true) => encode(lowest, column).min(std::mem::take(&mut self.from)),
+            (true, false) => std::mem::take(&mut self.from),
+            (false, true) => encode(i64::MIN, column),
+            (false, false) => Vec::new(),
+        };
+        *self = DiskSweep { version, path, from, next_value: None };
+    }
+}
+
+impl Store {
+    /// Examines up to `rows_max` disk rows, oldest first, and returns those whose TTL column is below
+    /// `before` and not NULL. Also returns whether the caller should continue at once. A row that the caller
+    /// does not delete may not be returned again until the cursor is reset.
+    ///
+    /// For a keyed table that is stored in time order, `before` applies to that timestamp instead.
+    pub fn sweep_disk(
+        &self,
+        table: TableId,
+        cursor: &mut DiskSweep,
+        before: i64,
+        rows_max: usize,
+    ) -> (Vec<RowBuf>, bool) {
+        let disk = self.table(table).disk.as_deref();
+        let column = disk.and_then(|disk| disk.table.expiry_column(self.catalog.table(table)));
+        let Some((disk, column)) = disk.zip(column) else { return (Vec::new(), false) };
+        let table = &*disk.table;
+        // A new TTL has no index until the next flush. Until then, cycle through all rows.
+        let space = table.index(&[column]).map_or(ROWS, |index| index.space);
+        let is_sorted = space != ROWS || table.is_ordered_by(&[column]);
+        cursor.rewind(disk, space, column, is_sorted);
+        let mut expired = Vec::new();
+        if cursor.next_value.is_some_and(|value| value >= before) {
+            return (expired, false);
+        }
+        let range = KeyRange { from: cursor.from.clone(), to: None };
+        let entries = table.scan(space, &range, Direction::Forward, |key, value| {
+            let locator = if space == ROWS { key } else { table.split_entry(&[column], key).1 };
+            let read = || if space == ROWS { table.decode(value) } else { table.row(locator) };
+            (key.to_vec(), (!disk.tombstones.contains(locator)).then(read))
+        });
+        // The cursor changes only after the last read, so that a failed read skips no rows.
+        let mut from = range.from.clone();
+        for (examined, (key, row)) in entries.enumerate() {
+            let value = row.as_ref().map(|row| integer(row.as_ref(), column));
+            let is_expired = value.is_some_and(|value| (null_of(column) + 1..before).contains(&value));
+            let next_value = value.filter(|_| is_sorted && !is_expired);
+            if examined == rows_max || next_value.is_some() {
+                (cursor.from, cursor.next_value) = (key, next_value);
+                let has_more = next_value.is_none() && (is_sorted || !expired.is_empty());
+                return (expired, has_more);
+            }
+            expired.extend(row.filter(|_| is_expired));
+            from = key;
+            from.push(0);
+        }
+        (cursor.from, cursor.next_value) =
+            if is_sorted { (from, Some(i64::MAX)) } else { (Vec::new(), None) };
+        (expired, false)
+    }
+}

@@ -1,0 +1,212 @@
+//! Installation of a flush, which replaces each flushed table by one that holds only the later changes.
+//!
+//! The changes are found by comparing copy-on-write pages, so writes need no journal. Undo records from
+//! before the install refer to the old table, which is therefore retained until they are released. A rollback
+//! that reaches them restores the old table, and installs the flush again afterward.
+
+use super::{DiskRows, Flush, FlushedTable, ReadAhead, can_tier, tombstones::Tombstones};
+use crate::{
+    Store,
+    catalog_change::StoredTable,
+    history::HistoryRows,
+    key,
+    table::{Body, Table},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::{Arc, Weak},
+};
+use tollgate_schema::{catalog::TableId, row::RowRef};
+
+/// The state of a store that concerns all of its tiered tables.
+#[derive(Debug, Default)]
+pub(crate) struct StoreTier {
+    /// The tables with disk rows.
+    tables: Vec<TableId>,
+    /// The tables that installs replaced, each with the undo position at that time.
+    earlier: VecDeque<(u64, Table)>,
+    /// The flushes that the current rollback has reverted, newest first.
+    reverted: Vec<FlushedTable>,
+    read_ahead: ReadAhead,
+}
+
+impl Store {
+    /// Removes the rows of a flush from memory. Call this between transactions. It performs no I/O, and takes
+    /// time proportional to the writes since the snapshot. See [`Store::take_replaced`] for the old tables.
+    ///
+    /// Returns `false` if it skipped a table that was replaced or became ineligible since the snapshot.
+    pub fn install(&mut self, flush: Flush) -> bool {
+        let mut is_complete = true;
+        for table in flush.tables {
+            is_complete &= self.install_table(table);
+        }
+        self.publish_disk_tables();
+        self.release_installs();
+        is_complete
+    }
+
+    fn install_table(&mut self, flushed: FlushedTable) -> bool {
+        let id = flushed.disk.id;
+        let old = self.tables.get(usize::from(id)).filter(|old| old.generation == flushed.generation);
+        let Some(old) = old.filter(|_| can_tier(&self.catalog, id)) else { return false };
+        let mut disk = DiskRows::new(Arc::new(flushed.disk.clone()));
+        if let Some(old) = &old.disk {
+            // If the snapshot was not committed, the flush may have deleted a row that exists again.
+            if flushed.tombstones.difference(&old.tombstones).next().is_some() {
+                return false;
+            }
+            old.tombstones
+                .difference(&flushed.tombstones)
+                .for_each(|locator| disk.tombstones.insert(locator));
+            disk.restored.clone_from(&old.restored);
+        }
+        let mut new = Table::new(&self.catalog, id, &self.shapes[usize::from(id)]);
+        for row in flushed.later_changes(old, &mut disk.tombstones) {
+            let Ok(row_id) = new.insert(id, row) else { return false };
+            new.add_to_indexes(row, row_id);
+        }
+        new.disk = Some(disk);
+        let mut old = self.swap_table(id, new);
+        self.table_mut(id).totals.shrink_to(flushed.disk.cache.shared.bytes_per_table());
+        old.flushed = Some(Box::new(flushed));
+        self.tier.earlier.push_back((self.undo.end(), old));
+        true
+    }
+
+    /// Replaces a table by one with the same rows, which inherits the running totals.
+    fn swap_table(&mut self, id: TableId, mut new: Table) -> Table {
+        let table = self.table_mut(id);
+        new.totals = std::mem::take(&mut table.totals);
+        std::mem::replace(table, new)
+    }
+
+    /// Restores the tables that the last undo record refers to.
+    pub(crate) fn revert_installs(&mut self) {
+        let end = self.undo.end();
+        while let Some((_, mut old)) = self.tier.earlier.pop_back_if(|(undo_at, _)| *undo_at >= end) {
+            let flushed = *old.flushed.take().expect("a replaced table holds its flush");
+            let table = self.swap_table(flushed.disk.id, old);
+            // Sweeps may have passed rows whose deletion is being rolled back.
+            if let (Some(old), Some(new)) = (&mut self.table_mut(flushed.disk.id).disk, &table.disk) {
+                old.restored.clone_from(&new.restored);
+            }
+            self.replaced.push(StoredTable { table, view: None });
+            self.tier.reverted.push(flushed);
+        }
+    }
+
+    /// Installs the flushes that a rollback has reverted.
+    pub(crate) fn repeat_installs(&mut self) {
+        if !self.tier.reverted.is_empty() {
+            let tables = self.tier.reverted.drain(..).rev().collect();
+            self.install(Flush { rows_written: 0, entries_deleted: 0, tables });
+            // Rows that the rollback restored in memory may now be on disk, behind a sweep.
+            for disk in self.tables.iter_mut().filter_map(|table| table.disk.as_mut()) {
+                disk.restored.push(i64::MIN);
+            }
+        }
+    }
+
+    /// Releases the pinned rows, and the replaced tables that no undo record refers to.
+    pub(crate) fn release_installs(&mut self) {
+        let start = self.undo.start();
+        while let Some((_, table)) = self.tier.earlier.pop_front_if(|(undo_at, _)| *undo_at <= start) {
+            self.replaced.push(StoredTable { table, view: None });
+        }
+        self.release_pins();
+    }
+
+    /// Records which tables have disk rows. Call this after replacing tables.
+    pub(crate) fn publish_disk_tables(&mut self) {
+        let disks = self.tables.iter().map(|table| table.disk.as_ref());
+        self.tier.tables = disks.clone().zip(0..).filter_map(|(disk, id)| disk.map(|_| id)).collect();
+        let tables = disks.map(|disk| disk.map_or_else(Weak::new, |disk| Arc::downgrade(&disk.table)));
+        self.tier.read_ahead.publish(tables.collect());
+    }
+
+    /// Frees the disk rows that reads have returned, which invalidates their row IDs. Call this between
+    /// transactions.
+    #[inline]
+    pub fn release_pins(&mut self) {
+        for table in &self.tier.tables {
+            if let Some(disk) = &mut self.tables[usize::from(*table)].disk {
+                disk.release_pins();
+            }
+        }
+    }
+
+    /// Returns whether any table has disk rows.
+    #[inline]
+    pub fn is_tiered(&self) -> bool {
+        !self.tier.tables.is_empty()
+    }
+
+    pub fn read_ahead(&self) -> &ReadAhead {
+        &self.tier.read_ahead
+    }
+
+    /// Returns the memory that a flush of `tables` and of the tables with disk rows would free.
+    pub fn flushable_bytes(&self, tables: &BTreeSet<TableId>) -> u64 {
+        let flushed = self.tables.iter().zip(0..).filter(|(table, id)| {
+            table.disk.is_some() || tables.contains(id) && can_tier(&self.catalog, *id)
+        });
+        let bytes = flushed.map(|(table, _)| {
+            let (rows, tails, lookup) = match &table.body {
+                Body::History(history) => history.allocated_bytes(),
+                _ => table.rows().allocated_bytes(),
+            };
+            let indexes: u64 = table.indexes.iter().map(|index| index.allocated_bytes()).sum();
+            let rows = if table.body.stored_rows() == 0 { 0 } else { rows + tails + lookup + indexes };
+            rows + table.disk.as_deref().map_or(0, DiskRows::allocated_bytes)
+        });
+        bytes.sum()
+    }
+}
+
+impl FlushedTable {
+    /// Returns the rows of `table` that are not on disk, in insertion order. Adds a tombstone for each
+    /// flushed row that the table no longer has.
+    fn later_changes<'a>(&'a self, table: &'a Table, tombstones: &mut Tombstones) -> Vec<RowRef<'a>> {
+        let differences = table.pages().differences(self.rows.pages());
+        let (old, new) =
+            (differences.iter().filter_map(|it| it.old), differences.iter().filter_map(|it| it.new));
+        let accepts = |row: &RowRef<'_>| self.disk.accepts(*row);
+        let with_key = |row| (key::of_row(row, &self.disk.clustering), row);
+        let mut rows = Vec::new();
+        if self.has_long_keys || !new.clone().all(|row| accepts(&row)) {
+            rows.extend(table.pages().iter().filter(|row| !accepts(row)));
+        }
+        if let Body::History(history) = &table.body {
+            let groups: BTreeMap<_, _> = old.chain(new).filter(accepts).map(with_key).collect();
+            for (key_and_time, row) in groups {
+                let key = &key_and_time[..key_and_time.len() - size_of::<i64>()];
+                rows.extend(self.compare_equal_times(history, key, row, tombstones));
+            }
+        } else {
+            old.filter(accepts).map(with_key).for_each(|(locator, _)| tombstones.insert(&locator));
+            rows.extend(new.filter(accepts));
+        }
+        rows
+    }
+
+    /// Implements `later_changes` for the history rows with the same key and timestamp as `row`. Disk rows
+    /// come first, so the longest prefix of the current rows that is a subsequence of the flushed rows stays
+    /// there.
+    fn compare_equal_times<'a>(
+        &self,
+        history: &'a HistoryRows,
+        key: &[u8],
+        row: RowRef<'_>,
+        tombstones: &mut Tombstones,
+    ) -> impl Iterator<Item = RowRef<'a>> + use<'a> {
+        let time_us = history.time.read(row.fixed);
+        let mut current = Vec::from_iter(history.rows_at_same_time(row));
+        let flushed = self.heads.rows(self.rows.pages(), key).up_to(time_us).take_from(time_us);
+        for (position, flushed) in self.disk.positions(flushed) {
+            if current.pop_if(|oldest| *oldest == flushed).is_none() {
+                tombstones.insert(&position.locator(key));
+            }
+        }
+        current.into_iter().rev()
+    }
+}

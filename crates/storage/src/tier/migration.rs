@@ -1,0 +1,93 @@
+//! Catalog changes of tables with disk rows.
+//!
+//! Rows stay on disk if the change cannot fail for any of them: it only adds or drops columns and non-unique
+//! indexes. Any other change loads them into memory, so its result does not depend on which rows were there.
+
+use super::{
+    DiskRows, DiskTable, can_tier,
+    disk_table::is_same,
+    format::{Upgrade, position_of},
+    segment::image_bytes,
+};
+use crate::{
+    Store,
+    catalog_change::{RowsMigration, rows_migration},
+    conversion::{Conversion, Part},
+    key::KeyColumn,
+    shape::key_column,
+};
+use std::sync::Arc;
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    row::ROW_BYTES_MAX,
+};
+
+/// The estimated memory that a row needs for each index or hash table.
+const LOOKUP_BYTES: u64 = 48;
+
+impl Store {
+    /// Estimates the memory needed for the disk rows that a change to catalog `next` would load.
+    pub fn bytes_to_load(&self, next: &Catalog) -> u64 {
+        let tables = self.tables.iter().zip(&next.tables).zip(0..);
+        let loaded = tables.filter(|(_, id)| self.must_load(next, *id)).filter_map(|((table, new), _)| {
+            let disk = table.disk.as_ref()?;
+            Some(disk.image_bytes() + disk.count() * LOOKUP_BYTES * (1 + new.indexes.len() as u64))
+        });
+        loaded.sum()
+    }
+
+    /// Returns whether a table has disk rows that a change to `next` loads into memory.
+    pub(crate) fn must_load(&self, next: &Catalog, id: TableId) -> bool {
+        self.tables.get(usize::from(id)).is_some_and(|table| table.disk.is_some())
+            && rows_migration(Some(self.catalog.table(id)), next.table(id)) != RowsMigration::Empty
+            && self.migrate_disk_rows(next, id, 0).is_none()
+    }
+
+    /// Returns a table's disk rows under the catalog `next`, or `None` if it has none or they must be loaded.
+    pub(crate) fn migrate_disk_rows(
+        &self,
+        next: &Catalog,
+        id: TableId,
+        now_us: i64,
+    ) -> Option<Box<DiskRows>> {
+        let mut disk =
+            self.tables.get(usize::from(id))?.disk.as_ref().filter(|_| can_tier(next, id))?.freeze();
+        disk.restored.clone_from(&self.disk(id)?.restored);
+        let (old, new) = (self.catalog.table(id), next.table(id));
+        if rows_migration(Some(old), new) == RowsMigration::Keep {
+            return Some(disk);
+        }
+        let renumber = |columns: &[KeyColumn]| -> Option<Vec<KeyColumn>> {
+            let names = columns.iter().map(|column| &old.columns[position_of(old, column)].name);
+            names.map(|name| Some(key_column(new, new.column(name)?))).collect()
+        };
+        let mut metadata = disk.table.metadata.clone();
+        let parts = Conversion::new(id, old, new, now_us).parts;
+        for part in &parts {
+            match part {
+                Part::Value { .. } => return None,
+                Part::Constant(constant) => {
+                    metadata.row_bytes_max += image_bytes(constant.as_ref()) as u64;
+                    metadata.bytes += image_bytes(constant.as_ref()) as u64 * metadata.rows;
+                }
+                Part::Fixed { .. } | Part::Tail { .. } => {}
+            }
+        }
+        metadata.order = renumber(metadata.order.as_slice())?.pop();
+        for index in &mut metadata.indexes {
+            index.columns = renumber(&index.columns).unwrap_or_default();
+        }
+        metadata.upgrades.push(Upgrade {
+            fixed_width: old.layout.fixed_width,
+            tail_columns: old.layout.tail_columns,
+            drops_columns: old.columns.iter().any(|column| new.column(&column.name).is_none()),
+            parts,
+        });
+        let table = DiskTable::new(id, new, metadata, disk.table.view.clone(), &disk.table.cache.shared);
+        let is_compatible = table.shape.kind == disk.table.shape.kind
+            && is_same(&table.clustering, &renumber(&disk.table.clustering)?)
+            && table.metadata.row_bytes_max <= ROW_BYTES_MAX as u64;
+        disk.table = Arc::new(table);
+        is_compatible.then_some(disk)
+    }
+}

@@ -1,0 +1,94 @@
+//! Warms the caches from other threads, so that transactions rarely wait for the disk.
+
+use super::{
+    DiskError, DiskTable,
+    cache::lock,
+    format::{ROWS, concat, disk_key},
+    segment::Segment,
+};
+use crate::{Store, dynamic::push_value, key, shape::ShapeKind};
+use std::{
+    ops::RangeInclusive,
+    sync::{Arc, Mutex, Weak},
+};
+use tollgate_schema::{
+    catalog::TableId,
+    value::{Value, convert},
+};
+
+/// The amount of a key's history that is read ahead. Larger keys are mostly served by running totals.
+const KEY_BYTES_MAX: usize = 64 << 10;
+/// The number of rows from which rules are assumed to read a key through its totals and summaries.
+const SUMMARIZED_ROWS_MIN: usize = 512;
+
+impl Store {
+    /// Returns the part of `times` that [`ReadAhead::load`] should read, or `None` if it is cached. A key
+    /// with running totals needs only its latest rows, and loading the others would evict useful ones.
+    pub fn uncached_times(
+        &self,
+        table: TableId,
+        key: &Value,
+        times: RangeInclusive<i64>,
+    ) -> Option<RangeInclusive<i64>> {
+        let disk = &*self.tables.get(usize::from(table))?.disk.as_ref()?.table;
+        let key = encode(disk, key)?;
+        if disk.shape.kind != ShapeKind::History {
+            return disk.view.may_contain(&disk_key(table, disk.primary_space(), &key)).then_some(times);
+        }
+        let is_summarized = self.table(table).totals.covers(disk.clustering[0], &key, SUMMARIZED_ROWS_MIN);
+        let times = if is_summarized { *times.end()..=*times.end() } else { times };
+        (!has_segments(times.clone(), |time_us| disk.cache.peek(&key, time_us))).then_some(times)
+    }
+}
+
+/// A thread-safe handle to the current disk rows of one store. It affects speed only, never results.
+#[derive(Clone, Debug, Default)]
+pub struct ReadAhead(Arc<Mutex<Vec<Weak<DiskTable>>>>);
+
+impl ReadAhead {
+    pub(super) fn publish(&self, tables: Vec<Weak<DiskTable>>) {
+        *lock(&self.0) = tables;
+    }
+
+    /// Reads the newest rows of a history key within `times`, or the row with a single-column primary key.
+    pub fn load(&self, table: TableId, key: &Value, times: RangeInclusive<i64>) -> Result<(), DiskError> {
+        let Some((table, key)) = self.resolve(table, key) else { return Ok(()) };
+        DiskError::catch(|| {
+            if table.shape.kind == ShapeKind::History {
+                has_segments(times, |time_us| Some(table.segment(&key, time_us)));
+            } else if let (Some(time), Some(_)) =
+                (table.get(table.primary_space(), &key), table.metadata.order)
+            {
+                table.get(ROWS, &concat(&[&time, &key]));
+            }
+        })
+    }
+
+    fn resolve(&self, table: TableId, key: &Value) -> Option<(Arc<DiskTable>, Vec<u8>)> {
+        let table = lock(&self.0).get(usize::from(table))?.upgrade()?;
+        encode(&table, key).map(|key| (table, key))
+    }
+}
+
+fn encode(table: &DiskTable, key: &Value) -> Option<Vec<u8>> {
+    let column_type = table.shape.key.first().unwrap_or(&table.clustering[0]).column_type;
+    let mut encoded = Vec::with_capacity(64);
+    match (key, column_type.fixed_width()) {
+        (Value::Varchar(text), None) => key::push_text(Some(text.as_bytes()), &mut encoded),
+        (Value::Varbinary(bytes), None) => key::push_text(Some(bytes), &mut encoded),
+        _ => push_value(&convert(key, column_type).ok()?, column_type, &mut encoded),
+    }
+    Some(encoded)
+}
+
+/// Returns whether `segment_at` returns each of the newest segments within `times`.
+fn has_segments(times: RangeInclusive<i64>, segment_at: impl Fn(i64) -> Option<Arc<Segment>>) -> bool {
+    // A read of a history starts at its newest segment, even if it then skips to an earlier time.
+    let (mut next_us, mut bytes) = (Some(i64::MAX), 0);
+    while let Some(time_us) = next_us.filter(|time_us| time_us >= times.start() && bytes < KEY_BYTES_MAX) {
+        let Some(segment) = segment_at(time_us) else { return false };
+        next_us = segment.from_us.checked_sub(1).map(|time_us| time_us.min(*times.end()));
+        bytes += segment.bytes();
+    }
+    true
+}

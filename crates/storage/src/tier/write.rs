@@ -1,0 +1,140 @@
+//! Row IDs and writes for disk rows.
+//!
+//! Disk rows never change. Deleting a history row adds a tombstone. A keyed row is first moved to memory,
+//! where the ordinary write applies. Every write finishes reading before it changes anything, and rollback
+//! never reads.
+
+use super::{
+    DiskRows,
+    expiry::{integer, null_of},
+};
+use crate::{RowId, Store, UniqueKey, WriteError, key, table::Table, undo::Inverse};
+use tollgate_schema::{catalog::TableId, row::RowRef};
+
+/// In a table with disk rows, the IDs from this one on refer to pinned rows.
+const FIRST_PINNED_ID: u32 = 1 << 31;
+
+impl DiskRows {
+    /// Looks up a row by its encoded primary key, and pins it.
+    #[inline(never)]
+    pub(crate) fn find(&self, key: &[u8]) -> Option<RowId> {
+        Some(RowId(FIRST_PINNED_ID + self.pinned_rows.push(self.get(key)?).0 as u32))
+    }
+
+    #[inline(never)]
+    pub(crate) fn find_int(&self, key: i64) -> Option<RowId> {
+        let mut encoded = Vec::new();
+        key::push_integer(key, self.table.shape.key[0].column_type, &mut encoded);
+        self.find(&encoded)
+    }
+
+    /// Returns a pinned row, or its ID in memory if it was moved there.
+    fn resolve(&self, id: RowId) -> Result<RowRef<'_>, u32> {
+        let row = self.pinned_rows.get((id.0 - FIRST_PINNED_ID) as usize).as_ref();
+        let locator = key::of_row(row, &self.table.clustering);
+        self.moved.get(&locator).filter(|_| self.tombstones.contains(&locator)).map_or(Ok(row), |id| Err(*id))
+    }
+}
+
+impl Table {
+    #[inline(always)]
+    pub(crate) fn is_pinned(&self, id: RowId) -> bool {
+        id.0 >= FIRST_PINNED_ID && self.disk.is_some()
+    }
+
+    #[cold]
+    pub(crate) fn pinned_row(&self, id: RowId) -> RowRef<'_> {
+        self.disk_rows().resolve(id).unwrap_or_else(|id| self.rows().rows.pages.row(id))
+    }
+
+    /// Returns the ID of the row with the same primary key as `row`, in either tier.
+    #[inline]
+    pub(crate) fn find_matching(&self, row: RowRef<'_>) -> Option<RowId> {
+        self.rows().find_matching(row).map(RowId).or_else(|| {
+            let disk = self.disk.as_ref()?;
+            disk.find(&key::of_row(row, &disk.table.shape.key))
+        })
+    }
+
+    fn disk_rows(&self) -> &DiskRows {
+        self.disk.as_ref().expect("the table has disk rows")
+    }
+
+    fn disk_rows_mut(&mut self) -> &mut DiskRows {
+        self.disk.as_mut().expect("the table has disk rows")
+    }
+}
+
+impl Store {
+    /// Rolls back the deletion of a disk row.
+    pub(crate) fn restore_disk_row(&mut self, id: TableId, row: RowRef<'_>, locator: &[u8]) {
+        let table = &mut self.tables[usize::from(id)];
+        let disk = table.disk_rows_mut();
+        disk.tombstones.remove(locator);
+        if let Some(column) = disk.table.expiry_column(self.catalog.table(id))
+            && integer(row, column) != null_of(column)
+        {
+            disk.restored.push(integer(row, column));
+        }
+        table.totals.insert(row, &table.body);
+    }
+
+    /// Checks that the primary key of `row` is unused, if the table has one and has disk rows. `old` is the
+    /// row that it replaces, if any.
+    #[inline(always)]
+    pub(crate) fn check_tiered_key(
+        &self,
+        id: TableId,
+        row: RowRef<'_>,
+        old: Option<RowRef<'_>>,
+    ) -> Result<(), WriteError> {
+        #[inline(never)]
+        fn is_duplicate(table: &Table, row: RowRef<'_>, old: Option<RowRef<'_>>) -> bool {
+            !table.disk_rows().table.shape.key.is_empty()
+                && old.is_none_or(|old| !table.rows().same_key(old, row))
+                && table.find_matching(row).is_some()
+        }
+        let table = self.table(id);
+        match table.disk.is_some() && is_duplicate(table, row, old) {
+            true => Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary }),
+            false => Ok(()),
+        }
+    }
+
+    /// Moves a keyed row to memory if it is on disk, and returns its ID there. This produces no effect.
+    pub(crate) fn move_to_memory(&mut self, table: TableId, id: RowId) -> Result<RowId, WriteError> {
+        if !self.table(table).is_pinned(id) {
+            return Ok(id);
+        }
+        let disk = self.table(table).disk_rows();
+        let row = match disk.resolve(id) {
+            Ok(row) => row.to_buf(),
+            Err(id) => return Ok(RowId(id)),
+        };
+        let locator = key::of_row(row.as_ref(), &disk.table.clustering);
+        let id = self.add(table, row.as_ref())?;
+        if self.is_recording {
+            self.undo.push(Inverse::Remove, table, &[&id.to_le_bytes()]);
+        }
+        self.add_tombstone(table, row.as_ref(), &locator);
+        self.table_mut(table).disk_rows_mut().moved.insert(locator, id);
+        Ok(RowId(id))
+    }
+
+    /// Deletes the last disk row of a history table that equals `row`, and returns whether there was one. The
+    /// caller records the effect.
+    pub(crate) fn delete_from_disk(&mut self, history: TableId, row: RowRef<'_>) -> bool {
+        let locator = self.table(history).disk.as_ref().and_then(|disk| disk.locate_equal(row));
+        locator.inspect(|locator| self.add_tombstone(history, row, locator)).is_some()
+    }
+
+    fn add_tombstone(&mut self, table: TableId, row: RowRef<'_>, locator: &[u8]) {
+        let target = self.table_mut(table);
+        target.disk_rows_mut().tombstones.insert(locator);
+        target.totals.remove(row, &target.body);
+        if self.is_recording {
+            let length = (locator.len() as u32).to_le_bytes();
+            self.undo.push(Inverse::DiskRestore, table, &[row.fixed, row.tail, locator, &length]);
+        }
+    }
+}

@@ -1,0 +1,425 @@
+//! Tests for tiered tables that the model of `random_work` does not cover: timelines, totals, expiry, long
+//! keys, caching, read failures and the disk format.
+
+use crate::{
+    flusher::{Flusher, sections},
+    golden::{hex, lines},
+};
+use expect_test::expect_file;
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IteratorRandom};
+use std::{ops::Bound::Unbounded, sync::Arc};
+use tollgate_schema::{
+    ddl, record,
+    row::{RowBuf, RowRef},
+    value::Value,
+};
+use tollgate_storage::{
+    Measure, RowCow, Store, Summands, Timeline, dynamic,
+    tier::{Direction, DiskError, DiskSweep, DiskWriter, MemoryDisk, SegmentCache},
+};
+
+const DDL: &str = "
+    CREATE TABLE events (k VARCHAR(99999 BYTES) NOT NULL, at TIMESTAMP NOT NULL, n BIGINT,
+        s VARCHAR(99999 BYTES)) USING TTL 1 SECONDS ON COLUMN at;
+    PARTITION TABLE events ON COLUMN k;
+    CREATE INDEX by_k ON events (k, at);
+    CREATE INDEX by_s ON events (s, at);
+    CREATE TABLE decisions (k VARCHAR(99999 BYTES) NOT NULL, at TIMESTAMP NOT NULL, n BIGINT,
+        s VARCHAR(99999 BYTES), PRIMARY KEY (k));
+    CREATE INDEX in_order ON decisions (at)";
+const EVENTS: u16 = 0;
+const DECISIONS: u16 = 1;
+
+fn new_store() -> Store {
+    Store::new(Arc::new(ddl::parse(DDL).unwrap()))
+}
+
+fn row(store: &Store, k: &str, at: i64, n: i64, s: &str) -> RowBuf {
+    let (values, mut row) = ([k.into(), Value::Timestamp(at), Value::BigInt(n), s.into()], RowBuf::default());
+    record::encode_row(store.catalog().table(EVENTS), &values, 0, &mut row.fixed, &mut row.tail).unwrap();
+    row
+}
+
+fn insert(store: &mut Store, table: u16, k: &str, at: i64) {
+    store.insert(table, row(store, k, at, 1, "secret").as_ref()).unwrap();
+}
+
+fn alter(store: &mut Store, statement: &str) {
+    let mut catalog = (**store.catalog()).clone();
+    ddl::change(&mut catalog, statement).unwrap();
+    store.change_catalog(&Arc::new(catalog), 0).unwrap();
+}
+
+fn key(text: &str) -> Vec<u8> {
+    [b"\x01", text.as_bytes(), b"\0\0"].concat()
+}
+
+fn owned<'a>(rows: impl Iterator<Item = RowCow<'a>>) -> Vec<RowBuf> {
+    rows.map(|row| row.row().to_buf()).collect()
+}
+
+#[derive(Debug)]
+struct SumOfN;
+
+impl Summands for SumOfN {
+    fn add(&self, row: RowRef<'_>, totals: &mut [i128]) {
+        totals[0] += i128::from(row.integer(8, 8));
+    }
+}
+
+fn total(store: &Store, index: Option<usize>, key: &str, edges_us: [i64; 2]) -> i128 {
+    let measure = Measure { signature: 1, width: 1, edges: 2, summands: Arc::new(SumOfN) };
+    let totals =
+        Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }.totals(&measure, &edges_us);
+    totals[1] - totals[0]
+}
+
+fn newest(store: &Store, index: Option<usize>, key: &str, until_us: i64) -> Vec<RowBuf> {
+    let mut rows = Vec::new();
+    Timeline { stores: &[store], table: EVENTS, index, key: &key.into() }.visit(until_us, |row| {
+        rows.push(row.to_buf());
+        rows.len() < 20
+    });
+    rows
+}
+
+fn visited<'a>(store: &'a Store, text: &str, until_us: i64) -> Vec<RowRef<'a>> {
+    let (history, mut rows) = (store.history_bytes(EVENTS, &key(text)).up_to(until_us), Vec::new());
+    let mut push = |row| {
+        rows.push(row);
+        true
+    };
+    history.visit(&mut push);
+    history.visit_without_strings(push);
+    rows
+}
+
+/// Applies the same random writes to a tiered and an untiered store, and compares their reads.
+fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
+    let (mut random, mut flusher) = (SmallRng::seed_from_u64(seed), Flusher::new(seed));
+    let (mut memory, mut tiered) = (new_store(), new_store());
+    let text = |random: &mut SmallRng| texts[random.random_range(0..texts.len())];
+    for now in (0..steps).map(|step| 4 * step) {
+        let marks = (memory.mark(), tiered.mark());
+        for _ in 0..writes {
+            let table = if random.random_ratio(1, 5) { DECISIONS } else { EVENTS };
+            let old = random.random_ratio(1, 4).then(|| memory.scan(table).choose(&mut random)).flatten();
+            let old = old.map(|row| row.row().to_buf());
+            let (at, n) = (now - random.random_range(0..30), random.random_range(1..4));
+            let new = row(&memory, text(&mut random), at, n, text(&mut random));
+            let [expected, found] = [&mut memory, &mut tiered].map(|store| match &old {
+                Some(old) => dynamic::delete_row(store, table, old.as_ref()),
+                None => store.insert(table, new.as_ref()).map(|()| true),
+            });
+            assert_eq!(found, expected);
+        }
+        flusher.step(&mut tiered);
+        if random.random_ratio(1, 6) {
+            memory.rollback_to(marks.0);
+            flusher.without_reads(|| tiered.rollback_to(marks.1));
+        }
+        tiered.release_to(tiered.mark());
+        assert_eq!(tiered.take_effects(), memory.take_effects());
+        for index in [None, Some(1)] {
+            let (key, until_us) = (text(&mut random), now - random.random_range(0..20));
+            let edges_us = [now / 4 - random.random_range(0..9), until_us];
+            assert_eq!(total(&tiered, index, key, edges_us), total(&memory, index, key, edges_us));
+            assert!(newest(&tiered, index, key, until_us) == newest(&memory, index, key, until_us));
+            assert!(visited(&tiered, key, until_us) == visited(&memory, key, until_us));
+        }
+    }
+    assert!(tiered.is_tiered());
+    for mut store in [flusher.reload(&tiered), tiered] {
+        assert_eq!(store.state_digest(), memory.state_digest());
+        // The new index is not on disk yet, and a small cache makes the fallback take several passes.
+        alter(&mut store, "CREATE INDEX by_z ON events (n)");
+        alter(&mut memory, "DROP INDEX by_z IF EXISTS; CREATE INDEX by_z ON events (n)");
+        flusher.cache.set_capacity(32 << 10);
+        for (index, direction) in (0..3).flat_map(|n| [(n, Direction::Forward), (n, Direction::Backward)]) {
+            let rows = |store: &Store| {
+                owned(store.reader(EVENTS).index_range(index, Unbounded, Unbounded, direction))
+            };
+            assert!(rows(&store) == rows(&memory), "index {index}, {direction:?}");
+        }
+    }
+}
+
+#[test]
+fn timelines_and_totals_do_not_depend_on_residency() {
+    (0..2).for_each(|seed| compare_with_memory(seed, &["a", "a", "a", "b"], 200, 14));
+}
+
+#[test]
+fn keys_beyond_the_disk_limit_are_supported() {
+    let (long, longer) = ("b".repeat(5000), "b".repeat(70_000));
+    compare_with_memory(1, &["a", "b", "c", "d", &long, &longer], 40, 3);
+}
+
+#[test]
+fn sweep_finds_exactly_the_expired_disk_rows() {
+    for table in [EVENTS, DECISIONS] {
+        let (mut store, mut flusher, mut cursor) = (new_store(), Flusher::new(3), DiskSweep::default());
+        let (mut random, mut expired) = (SmallRng::seed_from_u64(3), 0);
+        for now in 0..200 {
+            (0..4).for_each(|n| {
+                insert(&mut store, table, &format!("{now}.{n}"), now + random.random_range(-9..40))
+            });
+            flusher.step(&mut store);
+            let (mark, mut has_more) = (store.mark(), true);
+            while has_more {
+                let rows;
+                (rows, has_more) = store.sweep_disk(table, &mut cursor, now, 3);
+                assert!(rows.len() <= 3 && rows.iter().all(|row| row.as_ref().integer(0, 8) < now));
+                assert!(rows.iter().all(|row| dynamic::delete_row(&mut store, table, row.as_ref()).unwrap()));
+                expired += rows.len();
+            }
+            assert!(store.reader(table).disk_rows().all(|row| row.row().integer(0, 8) >= now));
+            flusher.without_reads(|| store.sweep_disk(table, &mut cursor, now, 3));
+            flusher.step(&mut store);
+            if random.random_ratio(1, 5) {
+                store.rollback_to(mark);
+            }
+        }
+        assert!(expired > 500, "{expired}");
+    }
+}
+
+/// Returns a store with 2,000 disk rows, at consecutive times and in `keys` keys.
+fn spilled_events(keys: i64) -> (Store, Flusher) {
+    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+    (0..2000).for_each(|at| insert(&mut store, EVENTS, &(at % keys).to_string(), at));
+    flusher.spill(&mut store);
+    (store, flusher)
+}
+
+fn delete(store: &mut Store, at: i64) {
+    assert!(store.delete_equal(EVENTS, row(store, "0", at, 1, "secret").as_ref()).unwrap());
+}
+
+#[test]
+fn rollbacks_do_not_starve_expiry() {
+    let ((mut store, _), mut cursor) = (spilled_events(1), DiskSweep::default());
+    for step in 0..100 {
+        for row in store.sweep_disk(EVENTS, &mut cursor, 1000, 10).0 {
+            assert!(store.expire(EVENTS, row.as_ref()).unwrap());
+        }
+        let mark = store.mark();
+        delete(&mut store, 1500 + step);
+        store.rollback_to(mark);
+    }
+    assert_eq!(store.count(EVENTS), 1000);
+}
+
+#[test]
+fn scattered_updates_do_not_pin_whole_histories() {
+    let (mut store, flusher) = spilled_events(10);
+    let changes = Vec::from_iter((1000..1010).map(|at| {
+        let [old, new] = [1, 2].map(|n| row(&store, &(at % 10).to_string(), at, n, "secret"));
+        dynamic::RowChange { old, new: Some(new) }
+    }));
+    dynamic::change_rows(&mut store, EVENTS, &changes).unwrap();
+    assert!(flusher.cache.stats().bytes < 10 * 500, "{:?}", flusher.cache.stats());
+}
+
+#[test]
+fn bulk_deletes_read_segments_and_later_reads_skip_them() {
+    let (mut store, flusher) = spilled_events(1);
+    let (kept, reads) = ([1500, 1499, 1497, 700], flusher.disk.reads());
+    (0..2000).filter(|at| !kept.contains(at)).for_each(|at| delete(&mut store, at));
+    assert!(flusher.disk.reads() - reads < 2500, "{}", flusher.disk.reads() - reads);
+    let times = visited(&store, "0", 2000).into_iter().map(|row| row.integer(0, 8));
+    assert_eq!((Vec::from_iter(times), total(&store, None, "0", [0, 2000])), (kept.repeat(2), 4));
+    insert(&mut store, EVENTS, "0", 2000);
+    let hits = flusher.cache.stats().hits;
+    store.history_bytes(EVENTS, &key("0")).visit(|_| false);
+    assert_eq!(flusher.cache.stats().hits - hits, 1, "a newer row is found without passing deleted ones");
+}
+
+#[test]
+fn cached_rows_are_compact() {
+    let (store, flusher) = spilled_events(5);
+    (0..5).for_each(|k| assert_eq!(store.history_bytes(EVENTS, &key(&k.to_string())).len(), 400));
+    assert!(flusher.cache.stats().bytes < store.memory()[0].disk_bytes + 8 * 2000);
+}
+
+#[test]
+fn flush_builds_a_new_index() {
+    let (mut store, mut flusher) = spilled_events(5);
+    alter(&mut store, "CREATE INDEX by_z ON events (n)");
+    assert!(store.has_unbuilt_indexes());
+    flusher.spill(&mut store);
+    assert!(!store.has_unbuilt_indexes());
+}
+
+#[test]
+fn new_ttl_applies_before_the_next_flush() {
+    let catalog = ddl::parse(&DDL.replace("USING TTL 1 SECONDS ON COLUMN at", "")).unwrap();
+    let (mut store, mut cursor) = (Store::new(catalog.into()), DiskSweep::default());
+    (0..20).for_each(|at| insert(&mut store, EVENTS, &format!("{}", at % 7), at));
+    Flusher::new(0).spill(&mut store);
+    store.change_catalog(new_store().catalog(), 0).unwrap();
+    let found = (0..4).flat_map(|_| store.sweep_disk(EVENTS, &mut cursor, 8, 5).0);
+    assert_eq!(found.map(|row| 1 << row.as_ref().integer(0, 8)).sum::<u32>(), 0xFF);
+}
+
+#[test]
+fn cache_is_bounded_and_survives_flushes() {
+    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+    (0..5000).for_each(|at| insert(&mut store, EVENTS, if at < 10 { "small" } else { "large" }, at));
+    assert_eq!(total(&store, None, "large", [999, 4999]), 4000);
+    let (handle, all) = (store.read_ahead().clone(), i64::MIN..=i64::MAX);
+    flusher.spill(&mut store);
+    assert_eq!((store.memory()[0].disk_rows, store.memory()[0].copied_bytes()), (5000, 0));
+    assert_eq!(store.uncached_times(EVENTS, &"large".into(), 0..=5000), Some(5000..=5000));
+    let reads = flusher.disk.reads();
+    assert_eq!(total(&store, None, "large", [1100, 4999]), 3899);
+    assert!(flusher.disk.reads() - reads < 1000, "only the edges of the window should be read");
+    for key in ["small", "absent"].map(Value::from) {
+        assert!(store.uncached_times(EVENTS, &key, all.clone()) == Some(all.clone()));
+        handle.load(EVENTS, &key, all.clone()).unwrap();
+        assert!(store.uncached_times(EVENTS, &key, all.clone()).is_none());
+    }
+    insert(&mut store, EVENTS, "small", 6000);
+    flusher.spill(&mut store);
+    let len = |text| store.history_bytes(EVENTS, &key(text)).len();
+    assert_eq!(flusher.without_reads(|| [len("small"), len("absent")]), [11, 0]);
+    assert_eq!(len("large"), 4990);
+    store.release_pins();
+    flusher.cache.set_capacity(50_000);
+    assert!((1..=50_000).contains(&flusher.cache.stats().bytes));
+    drop(store);
+    assert_eq!(flusher.cache.stats().bytes, 0);
+}
+
+#[test]
+fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
+    for (capacity_bytes, is_kept) in [(1 << 20, true), (100, false)] {
+        let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+        (0..500).for_each(|at| insert(&mut store, EVENTS, "a", at));
+        assert_eq!(total(&store, None, "a", [0, 499]), 499);
+        flusher.cache.set_capacity(capacity_bytes);
+        flusher.spill(&mut store);
+        assert_eq!(store.memory()[0].index_bytes > new_store().memory()[0].index_bytes, is_kept);
+        assert_eq!(total(&store, None, "a", [9, 499]), 490);
+    }
+}
+
+#[test]
+fn failed_disk_read_is_an_error_and_changes_nothing() {
+    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+    [EVENTS, DECISIONS].into_iter().for_each(|table| insert(&mut store, table, "a", 1));
+    flusher.spill(&mut store);
+    let before = (store.state_digest(), store.mark());
+    let operations: [fn(&mut Store); 9] = [
+        |store| _ = store.history_bytes(EVENTS, &key("a")).len(),
+        |store| _ = store.find(DECISIONS, &key("a")),
+        |store| _ = store.freeze().stream_rows(EVENTS).count(),
+        |store| _ = newest(store, Some(1), "secret", 9),
+        |store| _ = total(store, None, "a", [0, 9]),
+        |store| _ = store.sweep_disk(EVENTS, &mut DiskSweep::default(), 9, 9),
+        |store| _ = store.delete_equal(EVENTS, row(store, "a", 1, 1, "secret").as_ref()),
+        |store| insert(store, DECISIONS, "b", 2),
+        |store| alter(store, "ALTER TABLE events ALTER COLUMN n DECIMAL"),
+    ];
+    flusher.disk.fail_reads(true);
+    for (number, operation) in operations.into_iter().enumerate() {
+        assert!(DiskError::catch(|| operation(&mut store)).is_err(), "operation {number}");
+    }
+    assert!(flusher.flush(&store.freeze()).is_err());
+    flusher.disk.fail_reads(false);
+    assert_eq!((store.state_digest(), store.mark()), before);
+    assert_eq!(total(&store, None, "a", [0, 9]), 1);
+}
+
+#[test]
+fn row_id_of_a_disk_row_follows_updates() {
+    let mut store = new_store();
+    insert(&mut store, DECISIONS, "a", 1);
+    Flusher::new(0).spill(&mut store);
+    let (id, mark, before) = (store.find(DECISIONS, &key("a")).unwrap(), store.mark(), store.freeze());
+    for new in [row(&store, "a", 2, 2, ""), row(&store, "b", 3, 3, "")] {
+        store.update(DECISIONS, id, new.as_ref()).unwrap();
+        assert_eq!((store.row(DECISIONS, id), store.count(DECISIONS)), (new.as_ref(), 1));
+    }
+    let old = row(&store, "a", 1, 1, "secret");
+    assert_eq!(
+        store.reader(DECISIONS).deleted_disk_rows(before.reader(DECISIONS)),
+        std::slice::from_ref(&old)
+    );
+    store.rollback_to(mark);
+    assert_eq!(store.row(DECISIONS, id), old.as_ref());
+}
+
+#[test]
+fn deleted_and_dropped_data_leaves_the_disk() {
+    let changes: [fn(&mut Store); 4] = [
+        |store| assert!(store.expire(EVENTS, row(store, "a", 1, 1, "secret").as_ref()).unwrap()),
+        |store| alter(store, "ALTER TABLE events DROP COLUMN s CASCADE"),
+        |store| alter(store, "DROP TABLE events"),
+        |store| alter(store, "CREATE UNIQUE INDEX u ON events (k, n)"),
+    ];
+    for change in changes {
+        let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+        insert(&mut store, EVENTS, "a", 1);
+        let mut has_secret = |store: &mut Store| {
+            flusher.spill(store);
+            let entries = flusher.disk.entries();
+            entries
+                .iter()
+                .flat_map(|(key, value)| key.windows(6).chain(value.windows(6)))
+                .any(|it| it == b"secret")
+        };
+        assert!(has_secret(&mut store));
+        change(&mut store);
+        assert!(!has_secret(&mut store));
+    }
+}
+
+/// Returns a store with two flushes and two layout versions, and its sections and disk entries as text.
+fn golden_store() -> (Store, String) {
+    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+    [EVENTS, EVENTS, DECISIONS].into_iter().for_each(|table| insert(&mut store, table, "a", 1));
+    flusher.spill(&mut store);
+    insert(&mut store, EVENTS, "a", 1);
+    flusher.without_reads(|| alter(&mut store, "ALTER TABLE events ADD COLUMN c SMALLINT DEFAULT 7"));
+    let snapshot = store.freeze();
+    let sections = sections(&snapshot, &flusher.flush(&snapshot).unwrap());
+    let mut text =
+        String::from_iter(sections.iter().map(|(kind, bytes)| format!("{kind}: {}\n", hex(bytes))));
+    for (key, value) in flusher.disk.entries().iter() {
+        text += &format!("entry: {:02x}{}{}\n", key.len(), hex(key), hex(value));
+    }
+    (store, text)
+}
+
+#[test]
+fn tiered_tables_are_written_as_version_1() {
+    expect_file!["golden/tiered-v1.txt"].assert_eq(&golden_store().1);
+}
+
+#[test]
+fn tiered_tables_of_version_1_load_and_corruption_never_panics() {
+    let (store, _) = golden_store();
+    let golden = Vec::from_iter(lines(include_str!("golden/tiered-v1.txt")));
+    let digests = |store: &Store| {
+        (store.state_digest(), store.freeze().table_digest(DECISIONS), newest(store, Some(1), "secret", 9))
+    };
+    let load = |lines: &[(&str, Vec<u8>)]| {
+        let entries = lines.iter().filter(|(label, _)| *label == "entry");
+        let entries = entries.map(|(_, bytes)| bytes[1..].split_at(bytes[0].into()));
+        let entries = Arc::new(entries.map(|(key, value)| (key.to_vec(), value.to_vec())).collect());
+        let disk = Some((MemoryDisk::from_entries(entries).view().unwrap(), SegmentCache::new(0)));
+        let sections = lines.iter().filter_map(|(kind, bytes)| Some((kind.parse().ok()?, bytes)));
+        let loaded = Store::load_tiered(store.catalog().clone(), sections, disk).ok()?;
+        DiskError::catch(|| digests(&loaded)).ok()
+    };
+    assert_eq!(load(&golden), Some(digests(&store)));
+    assert_eq!(load(&golden[..golden.len() - 1]), None, "the last stamp is missing");
+    for (line, (_, bytes)) in golden.iter().enumerate() {
+        for at in 1..bytes.len() {
+            let mut corrupt = golden.clone();
+            corrupt[line].1[at] ^= 1 << (at % 7);
+            load(&corrupt);
+        }
+    }
+}
