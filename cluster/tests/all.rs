@@ -24,5 +24,6 @@ fn minimal_header(group: u32, meta: &SnapshotMeta) -> SnapshotHeader {
         created_us: 0,
         state_us: 0,
         manifest: bytes::Bytes::new(),
+        files: Vec::new(),
     }
 }

@@ -1,4 +1,5 @@
-//! Golden files of format version 1. They must remain readable, and the writers must reproduce them exactly.
+//! Golden files of all format versions. They must remain readable, and the writers must reproduce them
+//! exactly.
 //!
 //! `TOLLGATE_WRITE_GOLDEN=1 cargo test -p tollgate-cluster --test all golden` creates missing files. It never
 //! changes existing ones.
@@ -11,7 +12,7 @@ use tollgate_cluster::DatabaseId;
 use tollgate_cluster::disk::{Disk, FaultyDisk};
 use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta};
 use tollgate_cluster::replica::{GroupConfig, MemberChange, Outbox, Replica};
-use tollgate_cluster::snapshot::{self, SnapshotHeader, SnapshotWriter};
+use tollgate_cluster::snapshot::{self, DataFile, SnapshotHeader, SnapshotWriter};
 
 fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
@@ -98,6 +99,15 @@ fn log_v1_matches_golden_file() {
 
 #[test]
 fn snapshot_v1_matches_golden_file() {
+    check_snapshot("v1.snapshot", Vec::new());
+}
+
+#[test]
+fn snapshot_v2_matches_golden_file() {
+    check_snapshot("v2.snapshot", vec![DataFile { id: u64::MAX, number: 1, bytes: 2, crc: 3 }]);
+}
+
+fn check_snapshot(name: &str, files: Vec<DataFile>) {
     let disk = FaultyDisk::new(1);
     let head = SnapshotHeader {
         database: DatabaseId::UNKNOWN,
@@ -106,6 +116,7 @@ fn snapshot_v1_matches_golden_file() {
         created_us: 1_700_000_000_123_456,
         state_us: -1,
         manifest: Bytes::from_static(b"the manifest"),
+        files,
     };
     let mut throttle = |_| Ok(());
     let mut writer =
@@ -115,7 +126,7 @@ fn snapshot_v1_matches_golden_file() {
         writer.write(data).unwrap();
     }
     let path = writer.finish().unwrap().path;
-    let golden = golden("v1.snapshot", &disk.read(&path).unwrap());
+    let golden = golden(name, &disk.read(&path).unwrap());
 
     let disk = FaultyDisk::new(2);
     disk.overwrite(&path, &golden);

@@ -27,6 +27,7 @@ fn head(index: u64) -> SnapshotHeader {
         created_us: 1_700_000_000_000_000,
         state_us: 1_600_000_000_000_000 + index as i64,
         manifest: Bytes::from(format!("manifest of {index}")),
+        files: Vec::new(),
     }
 }
 

@@ -326,6 +326,10 @@ impl Replica {
                 return Err(MessageError::ReplacedEntry { index });
             }
         }
+        if message.0.msg_type == MessageType::MsgTimeoutNow && !self.can_campaign() {
+            self.advance_term(message.0.term);
+            return Ok(());
+        }
         match self.node.step(message.0) {
             // Responses from non-members are expected around membership changes.
             Ok(()) | Err(raft::Error::StepPeerNotFound | raft::Error::ProposalDropped) => {}
@@ -338,12 +342,23 @@ impl Replica {
     /// Advances the group's logical clock by one tick.
     pub fn tick(&mut self) {
         self.back_off_election_timer();
-        self.node.tick();
+        if self.is_leader() || self.can_campaign() {
+            self.node.tick();
+        }
         self.after_step();
     }
 
-    /// Starts an election now.
+    /// Returns whether an election may start. A sole voter wins immediately, and raft-rs panics if a new
+    /// leader's log is not durable.
+    fn can_campaign(&self) -> bool {
+        !self.is_sole_voter() || self.durable_index() == self.last_index()
+    }
+
+    /// Starts an election now, if possible.
     pub fn campaign(&mut self) {
+        if !self.can_campaign() {
+            return;
+        }
         // The only possible error is `ProposalDropped`, which does not apply to a campaign.
         let _ = self.node.campaign();
         self.after_step();

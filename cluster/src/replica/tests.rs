@@ -170,6 +170,23 @@ fn sole_voter_sends_to_learners_only_after_vote_is_durable() {
 }
 
 #[test]
+fn deposed_sole_voter_campaigns_only_after_log_is_durable() {
+    let mut peer = Peer::new(1, &[1]);
+    peer.settle();
+    peer.replica.propose(block("a")).unwrap();
+    let msg_type = raft::eraftpb::MessageType::MsgTimeoutNow;
+    let request = raft::eraftpb::Message { msg_type, from: 9, to: 1, term: 3, ..Default::default() };
+    peer.replica.step(RaftMessage(request)).unwrap();
+    peer.replica.campaign();
+    (0..100).for_each(|_| peer.replica.tick());
+    assert!(!peer.replica.is_leader());
+    peer.settle();
+    (0..100).for_each(|_| peer.replica.tick());
+    peer.settle();
+    assert_eq!(peer.blocks(), [b"a"]);
+}
+
+#[test]
 fn committed_entries_survive_leadership_transfer() {
     let mut peers = three_members();
     let position = peers[0].replica.propose(block("a")).unwrap();

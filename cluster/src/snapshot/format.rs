@@ -1,5 +1,6 @@
-//! Version 1 of the snapshot file format: a fixed file header, a metadata block (the *head*), sections and a
-//! footer.
+//! The snapshot file format: a fixed file header, a metadata block (the *head*), sections and a footer.
+//!
+//! In version 2, the head starts with a list of data files. A snapshot without any is written as version 1.
 //!
 //! These functions perform no I/O, and the decoders accept arbitrary input without panicking.
 
@@ -8,16 +9,17 @@ use rkyv::rancor;
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
 
-use super::{Section, SnapshotHeader};
+use super::{DataFile, Section, SnapshotHeader};
 use crate::DatabaseId;
 use crate::log::{Membership, SnapshotMeta};
 
-pub(super) const FORMAT_VERSION: u32 = 1;
+pub(super) const FORMAT_VERSION: u32 = 2;
 pub(super) const FILE_HEADER_BYTES: usize = 24;
 pub(super) const SECTION_HEADER_BYTES: usize = 24;
 pub(super) const FOOTER_BYTES: usize = 32;
 pub(super) const ALIGN: u64 = 8;
 
+const DATA_FILE_BYTES: usize = 28;
 const FILE_MAGIC: [u8; 8] = *b"TOLLSNAP";
 const SECTION_MAGIC: [u8; 4] = *b"TSEC";
 const FOOTER_MAGIC: [u8; 8] = *b"TOLLDONE";
@@ -75,11 +77,20 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         state_us: head.state_us,
         manifest: &head.manifest,
     };
-    let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, vec![0u8; FILE_HEADER_BYTES])
+    let mut bytes = vec![0u8; FILE_HEADER_BYTES];
+    let version = if head.files.is_empty() { 1 } else { FORMAT_VERSION };
+    if version > 1 {
+        bytes.extend((head.files.len() as u32).to_le_bytes());
+        for file in &head.files {
+            bytes.extend([file.id, file.number, file.bytes].into_iter().flat_map(u64::to_le_bytes));
+            bytes.extend(file.crc.to_le_bytes());
+        }
+    }
+    let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, bytes)
         .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
     bytes[0..8].copy_from_slice(&FILE_MAGIC);
-    bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
+    bytes[8..12].copy_from_slice(&version.to_le_bytes());
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);
     bytes[16..20].copy_from_slice(&crc.to_le_bytes());
@@ -176,10 +187,11 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
     if crc32c::crc32c_append(crc32c::crc32c(&header[0..16]), head) != read_u32(header, 16) {
         return Err("metadata checksum mismatch".into());
     }
-    let version = read_u32(header, 8);
-    if version != FORMAT_VERSION {
-        return Err(SnapshotFormatError::Version(version));
-    }
+    let (files, head) = match read_u32(header, 8) {
+        1 => (Vec::new(), head),
+        FORMAT_VERSION => decode_data_files(head).ok_or("the list of data files is truncated")?,
+        version => return Err(SnapshotFormatError::Version(version)),
+    };
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
         .map_err(|error| format!("the metadata is not a valid SnapshotHeadV1: {error}"))?;
     let numbers = |members: &rkyv::vec::ArchivedVec<rkyv::rend::unaligned::u64_ule>| {
@@ -202,8 +214,22 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
         created_us: archive.created_us.to_native(),
         state_us: archive.state_us.to_native(),
         manifest: Bytes::copy_from_slice(&archive.manifest), // copied to avoid pinning the mapping
+        files,
     };
     Ok((head, end.next_multiple_of(ALIGN as usize)))
+}
+
+/// Decodes the list of data files and returns it with the rest of the metadata.
+fn decode_data_files(head: &[u8]) -> Option<(Vec<DataFile>, &[u8])> {
+    let (count, head) = head.split_first_chunk()?;
+    let (list, rest) = head.split_at_checked(u32::from_le_bytes(*count) as usize * DATA_FILE_BYTES)?;
+    let decode = |entry: &[u8; DATA_FILE_BYTES]| DataFile {
+        id: read_u64(entry, 0),
+        number: read_u64(entry, 8),
+        bytes: read_u64(entry, 16),
+        crc: read_u32(entry, 24),
+    };
+    Some((list.as_chunks().0.iter().map(decode).collect(), rest))
 }
 
 /// Decodes the section at `offset` and returns it with the offset of the next one.

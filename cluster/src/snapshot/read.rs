@@ -1,10 +1,11 @@
 //! Finds and opens the newest valid snapshot.
 
+use std::io;
 use std::path::Path;
 
-use super::format::{self, FORMAT_VERSION, SnapshotFormatError};
-use super::{Snapshot, SnapshotError, file_name, list_indexes};
-use crate::disk::Disk;
+use super::format::{self, FILE_HEADER_BYTES, FORMAT_VERSION, SnapshotFormatError};
+use super::{Snapshot, SnapshotError, SnapshotHeader, file_name, list_indexes};
+use crate::disk::{Disk, DiskFile};
 
 /// The result of [`open_latest`].
 #[derive(Debug, Default)]
@@ -48,6 +49,24 @@ pub fn open_latest(
         }
     }
     Ok(latest)
+}
+
+/// Reads a snapshot's metadata without reading or verifying its sections.
+///
+/// # Errors
+///
+/// Fails with `InvalidData` or `UnexpectedEof` if the metadata is corrupt.
+pub fn read_header(file: &dyn DiskFile) -> io::Result<SnapshotHeader> {
+    let mut bytes = vec![0; FILE_HEADER_BYTES];
+    file.read_at(0, &mut bytes)?;
+    bytes.resize((FILE_HEADER_BYTES + format::head_bytes(&bytes)).min(file.len()? as usize), 0);
+    file.read_at(0, &mut bytes)?;
+    format::decode_head(&bytes.into()).map(|(head, _)| head).map_err(|error| match error {
+        SnapshotFormatError::Version(found) => {
+            io::Error::other(format!("unsupported format version {found}"))
+        }
+        SnapshotFormatError::Reason(reason) => io::Error::new(io::ErrorKind::InvalidData, reason),
+    })
 }
 
 /// Opens one snapshot file and verifies every checksum in it.
