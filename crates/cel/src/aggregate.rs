@@ -4,8 +4,10 @@ use crate::{
     budget,
     code::{Aggregate, Reducer, Resource, Step, Window},
     evaluate::{NoValue, Outcome, Scope},
+    moments::FLOATING_ROWS_MAX,
     sample::Sample,
     scalar::{Kind, Scalar},
+    scan_limit::{LimitedScan, NESTED_FACTOR, SCANNED_ROWS},
 };
 use std::{cmp::Ordering, collections::BTreeSet};
 use tollgate_schema::{row::RowRef, value::Decimal};
@@ -99,6 +101,10 @@ pub(crate) struct AggregateState<'a> {
     seen: BTreeSet<Ordered<'a>>,
     /// Budget steps for each row.
     row_cost: u64,
+    /// The number of rows read from the window, including those that filters excluded.
+    rows: usize,
+    /// The number of rows read by nested scans.
+    nested_rows: usize,
     count: i64,
     sum: Sum,
     sample: Sample,
@@ -114,7 +120,8 @@ impl<'a> AggregateState<'a> {
             return Err(NoValue::Event);
         }
         // Treat an overflow as a missing value, for consistency with `HistoryScan`.
-        let range = Range::of(&aggregate.windows, scope).map_err(|no_value| no_value.min(NoValue::Event))?;
+        let range = Range::of(&aggregate.windows, scope)
+            .map_err(|reason| if reason == NoValue::Overflow { NoValue::Event } else { reason })?;
         let steps = aggregate.steps.iter().map(|step| match step {
             Step::Recent(rows) => i64::from(*rows),
             Step::Filter(_) | Step::Session(_) => scope.at_us.min(range.until_us),
@@ -126,6 +133,8 @@ impl<'a> AggregateState<'a> {
             steps: steps.collect(),
             seen: BTreeSet::new(),
             row_cost: READ_STEPS + scope.code.row_weight(aggregate),
+            rows: 0,
+            nested_rows: 0,
             count: 0,
             sum: Sum::default(),
             sample: Sample::default(),
@@ -134,14 +143,24 @@ impl<'a> AggregateState<'a> {
         })
     }
 
-    /// Evaluates a single aggregate with a dedicated scan of its history.
+    /// Evaluates a single aggregate with a dedicated scan of its history, subject to the scan limit.
     pub(crate) fn evaluate(scope: &Scope<'a>, aggregate: &'a Aggregate) -> Outcome<Scalar<'a>> {
         budget::charge(SEEK_STEPS);
-        let mut state = AggregateState::new(aggregate, scope)?;
+        let state = AggregateState::new(aggregate, scope)?;
         let until_us = state.range.until_us;
         let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
-        scope.source.visit_history(entity, history, until_us, &mut |row| state.add(row));
-        state.finish()
+        let mut scan = LimitedScan::new(aggregate, state, scope.code.scan_limit());
+        scope.source.visit_history(entity, history, until_us, &mut |row| scan.add(row));
+        scan.finish()
+    }
+
+    /// Records that the window has more than [`FLOATING_ROWS_MAX`] rows, for callers that skip some of them.
+    pub(crate) fn mark_long(&mut self) {
+        self.rows += FLOATING_ROWS_MAX + 1;
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failure.is_some()
     }
 
     pub(crate) fn range(&self) -> Range {
@@ -152,21 +171,28 @@ impl<'a> AggregateState<'a> {
     /// the result.
     pub(crate) fn add(&mut self, row: RowRef<'a>) -> bool {
         budget::charge(self.row_cost);
-        let time_us = row.integer(self.aggregate.time_offset as usize, 8);
+        let time_us = self.aggregate.time_of(row);
         if time_us > self.range.until_us {
             return true;
         }
         if time_us <= self.range.after_us {
             return false;
         }
+        self.rows += 1;
         self.scope.set_row(row);
-        match self.apply_steps(time_us) {
-            Ok(StepOutcome::Include) => {}
-            Ok(StepOutcome::Skip) | Err(NoValue::Row) => return true,
-            Ok(StepOutcome::Stop) => return false,
-            Err(no_value) => return self.record_failure(no_value),
+        let scanned_before = SCANNED_ROWS.get();
+        let more = match self.apply_steps(time_us) {
+            Ok(StepOutcome::Include) => self.accumulate(),
+            Ok(StepOutcome::Skip) | Err(NoValue::Row) => true,
+            Ok(StepOutcome::Stop) => false,
+            Err(no_value) => self.record_failure(no_value),
+        };
+        self.nested_rows += SCANNED_ROWS.get() - scanned_before;
+        if self.nested_rows > 0 && self.nested_rows > NESTED_FACTOR * self.scope.code.scan_limit() {
+            // Finish this timestamp, so that the order of its rows does not matter.
+            self.range.after_us = time_us - 1;
+            return self.record_failure(NoValue::ScanLimit) && more;
         }
-        let more = self.accumulate();
         more && !self.reached_limit()
     }
 
@@ -239,6 +265,9 @@ impl<'a> AggregateState<'a> {
                 true
             }
             Reducer::Sum | Reducer::Average => {
+                if let Some(float @ Scalar::Float(_)) = &element {
+                    self.sample.add(float);
+                }
                 element.is_none_or(|element| self.sum.add(&element) || self.record_failure(NoValue::Overflow))
             }
             Reducer::Deviation | Reducer::Percentile(_) => {
@@ -251,7 +280,12 @@ impl<'a> AggregateState<'a> {
     }
 
     fn update_extreme(&mut self, element: Option<Scalar<'a>>, wanted: Ordering) -> bool {
-        let Some(element) = element else { return true };
+        let element = match element {
+            // -0 equals 0, so the result would otherwise depend on the order of rows.
+            Some(Scalar::Float(number)) => Scalar::Float(number + 0.0),
+            Some(element) => element,
+            None => return true,
+        };
         if self.result.as_ref().is_none_or(|result| element.compare(result) == wanted) {
             self.result = Some(element);
         }
@@ -266,6 +300,13 @@ impl<'a> AggregateState<'a> {
             (_, Some(no_value)) => Err(no_value),
             (Reducer::Exists, _) => Ok(Scalar::Bool(false)),
             (Reducer::Size, _) => Ok(Scalar::Integer(self.count)),
+            (reducer, _)
+                if self.rows > FLOATING_ROWS_MAX
+                    && self.aggregate.is_rounded(self.scope.code)
+                    && let Some(moments) = self.sample.moments(kind) =>
+            {
+                moments.result(reducer, kind, self.count)
+            }
             (end @ (Reducer::Sum | Reducer::Average), _) => {
                 self.sum.result(kind, end == Reducer::Average, self.count)
             }
@@ -314,6 +355,10 @@ impl Sum {
     /// Wraps a precomputed exact sum.
     pub(crate) fn from_exact(exact: i128) -> Sum {
         Sum { exact, float: 0.0 }
+    }
+
+    pub(crate) fn from_float(float: f64) -> Sum {
+        Sum { exact: 0, float }
     }
 
     pub(crate) fn result(self, kind: Kind, is_average: bool, count: i64) -> Outcome<Scalar<'static>> {

@@ -10,7 +10,11 @@ use crate::{
 use rustc_hash::{FxHashMap, FxHashSet};
 use std::sync::Arc;
 use tollgate_models::Scorer;
-use tollgate_schema::{row::Slot, types::Type, value::Decimal};
+use tollgate_schema::{
+    row::{RowRef, Slot},
+    types::Type,
+    value::Decimal,
+};
 
 /// The index of a node in [`Code`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -234,9 +238,15 @@ pub struct Code {
     /// The locations where a reducer such as `sum(x, …)` maps values after `distinct()`. An `Aggregate`
     /// cannot represent this, because it always maps first.
     pub(crate) maps_after_distinct: Vec<Origin>,
+    /// The number of rows that an aggregate may scan, unless it is the default.
+    pub(crate) scan_limit: Option<u32>,
 }
 
 impl Code {
+    pub(crate) fn scan_limit(&self) -> usize {
+        self.scan_limit.unwrap_or(crate::SCAN_LIMIT) as usize
+    }
+
     pub(crate) fn ids(&self) -> impl Iterator<Item = NodeId> + use<> {
         (0..self.nodes.len() as u32).map(NodeId)
     }
@@ -343,6 +353,21 @@ impl Code {
 }
 
 impl Aggregate {
+    #[inline]
+    pub(crate) fn time_of(&self, row: RowRef<'_>) -> i64 {
+        row.integer(self.time_offset as usize, 8)
+    }
+
+    /// Returns whether long windows use exact [`Moments`](crate::moments::Moments) in place of floating-point
+    /// arithmetic, whose rounding a sliding window could not reproduce.
+    pub(crate) fn is_rounded(&self, code: &Code) -> bool {
+        let is_rounded = match self.reducer {
+            Reducer::Sum | Reducer::Average => self.element.is_some_and(|it| code.kind(it) == Kind::Float),
+            reducer => reducer == Reducer::Deviation,
+        };
+        is_rounded && self.steps.iter().all(|step| matches!(step, Step::Filter(_)))
+    }
+
     fn visit_parts(&self, mut visit: impl FnMut(NodeId)) {
         for window in &self.windows {
             if let Window::Since(time) = window {

@@ -140,6 +140,11 @@ impl Compiler<'_> {
         Ok(self.add(Expression::Template(checked)))
     }
 
+    /// Sets the number of rows that an aggregate may scan, which is at least [`crate::SCAN_LIMIT_MIN`].
+    pub fn set_scan_limit(&mut self, rows: u32) {
+        self.checker.builder.code.scan_limit = Some(rows.max(crate::SCAN_LIMIT_MIN));
+    }
+
     /// Builds the program, including its query plan and rule index.
     pub fn finish(self) -> Program {
         Program::new(self.checker.builder.code, self.checker.texts, self.expressions)

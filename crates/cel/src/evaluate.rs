@@ -26,8 +26,18 @@ pub enum NoValue {
     /// An event field, or a value derived from the event, is missing. This propagates to all dependent
     /// expressions.
     Event,
+    /// An aggregate needs more rows than the scan limit allows. This propagates like an overflow.
+    ScanLimit,
     /// A number overflows its type. This propagates to all dependent expressions, whichever row caused it.
     Overflow,
+}
+
+impl NoValue {
+    /// Returns whether a number or a scan is too large.
+    #[inline]
+    pub(crate) fn is_overflow(self) -> bool {
+        self >= NoValue::ScanLimit
+    }
 }
 
 pub(crate) type Outcome<T> = Result<T, NoValue>;
@@ -187,7 +197,7 @@ impl<'a> Scope<'a> {
             Ok(Scalar::Binary(bytes)) => Ok(!bytes.is_empty()),
             // Propagate the overflow. If it counted as a missing value, a huge total would make `given(total)
             // && total > 1000` false.
-            Err(NoValue::Overflow) => Err(NoValue::Overflow),
+            Err(overflow) if overflow.is_overflow() => Err(overflow),
             other => Ok(other.is_ok()),
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! A program evaluates an event in two steps:
 //! 1. It reads [`RuleInputs`] to produce [`Observations`]. Each history is scanned once (`scan`), and long
-//!    histories use running `totals`.
+//!    histories use running `totals` and sliding-window summaries (`hot`).
 //! 2. It evaluates conditions from the event and the observations alone, so a stored decision can be
 //!    explained later. The rule `index` skips most conditions.
 //!
@@ -26,10 +26,12 @@ mod evaluate;
 mod filter;
 mod formula;
 mod functions;
+mod hot;
 mod index;
 mod inputs;
 mod lexer;
 mod lookup;
+mod moments;
 mod names;
 mod network;
 mod observations;
@@ -44,6 +46,7 @@ mod regions;
 mod sample;
 mod scalar;
 mod scan;
+mod scan_limit;
 mod scores;
 mod signatures;
 mod sliding_sums;
@@ -68,3 +71,4 @@ pub use program::{ConditionResults, Missing, Part, Program, Truth};
 pub use reads::{HistoryUse, HistoryWindow, Read};
 pub use regions::{Gap, Regions};
 pub use scalar::{Kind, format_duration};
+pub use scan_limit::{SCAN_LIMIT, SCAN_LIMIT_MIN};

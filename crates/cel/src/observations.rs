@@ -28,14 +28,22 @@ const MISSING: u8 = 0;
 const PRESENT: u8 = 1;
 /// The tag for an overflow. Tag 2 (`PRESENT + 1`) encodes `true`.
 const OVERFLOW: u8 = 3;
+const SCAN_LIMIT: u8 = 4;
 
 impl Observations {
+    /// Returns whether any query exceeded the scan limit.
+    #[inline]
+    pub fn exceed_scan_limit(&self) -> bool {
+        self.values.iter().any(|value| matches!(value, Observed::ScanLimit))
+    }
+
     /// Appends the encoded observations to `bytes`. The encoding is deterministic.
     pub fn encode(&self, bytes: &mut Vec<u8>) {
         for value in &self.values {
             match value {
                 Observed::Missing => bytes.push(MISSING),
                 Observed::Overflow => bytes.push(OVERFLOW),
+                Observed::ScanLimit => bytes.push(SCAN_LIMIT),
                 // A boolean is encoded in the tag byte.
                 Observed::Bool(boolean) => bytes.push(PRESENT + u8::from(*boolean)),
                 Observed::Integer(number) => write_integer(*number, bytes),
@@ -131,6 +139,7 @@ fn read(kind: Kind, bytes: &mut &[u8]) -> Option<Observed> {
     match first {
         MISSING => return Some(Observed::Missing),
         OVERFLOW => return Some(Observed::Overflow),
+        SCAN_LIMIT => return Some(Observed::ScanLimit),
         _ => {}
     }
     if kind == Kind::Bool {

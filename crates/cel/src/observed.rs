@@ -13,6 +13,8 @@ pub enum Observed {
     Missing,
     /// The result or an intermediate value overflowed its type.
     Overflow,
+    /// The query, or one that it depends on, exceeded the scan limit.
+    ScanLimit,
     Bool(bool),
     /// An integer, or a timestamp or duration in microseconds.
     Integer(i64),
@@ -32,14 +34,18 @@ impl Observed {
     /// Returns the reason to report when this result holds no value of the expected type.
     #[inline]
     pub(crate) fn no_value(&self) -> NoValue {
-        if matches!(self, Observed::Overflow) { NoValue::Overflow } else { NoValue::Event }
+        match self {
+            Observed::Overflow => NoValue::Overflow,
+            Observed::ScanLimit => NoValue::ScanLimit,
+            _ => NoValue::Event,
+        }
     }
 
     /// Returns the result as a scalar of type `kind`, or `None` if it has no value.
     #[inline]
     pub fn scalar(&self, kind: Kind) -> Option<Scalar<'_>> {
         Some(match (self, kind) {
-            (Observed::Missing | Observed::Overflow, _) => return None,
+            (Observed::Missing | Observed::Overflow | Observed::ScanLimit, _) => return None,
             (Observed::Bool(boolean), _) => Scalar::Bool(*boolean),
             (Observed::Integer(micros), Kind::Time) => Scalar::Time(*micros),
             (Observed::Integer(micros), Kind::Duration) => Scalar::Duration(*micros),
@@ -75,6 +81,7 @@ impl From<NoValue> for Observed {
     fn from(no_value: NoValue) -> Observed {
         match no_value {
             NoValue::Row | NoValue::Event => Observed::Missing,
+            NoValue::ScanLimit => Observed::ScanLimit,
             NoValue::Overflow => Observed::Overflow,
         }
     }

@@ -4,10 +4,11 @@
 use crate::{
     code::{Code, Node, NodeId, reachable},
     evaluate::Scope,
+    hot::HotQueries,
     inputs::RuleInputs,
     observed::Observed,
     scan::HistoryScan,
-    totals::WindowTotals,
+    totals::{Signatures, WindowTotals},
 };
 use std::sync::Arc;
 use tollgate_schema::value::Value;
@@ -23,10 +24,53 @@ struct Step {
     /// The ID of the first of `count` consecutive queries that this step executes.
     first: usize,
     count: usize,
-    /// The history scan, or `None` if the step is a single non-aggregate query.
-    scan: Option<HistoryScan>,
-    /// Running totals that replace all or part of the scan for long histories.
+    /// The aggregates that can use running totals.
     totals: Option<WindowTotals>,
+    /// The other aggregates. A step without any aggregates is a single query of another kind.
+    others: Option<HotQueries>,
+    /// One scan for all aggregates of a short history, if the step has both kinds.
+    shared: Option<HistoryScan>,
+    /// Pairs of a query and an earlier query that it reads. Models and `since` accept missing values, so an
+    /// exceeded scan limit is propagated explicitly.
+    dependencies: Vec<(usize, usize)>,
+}
+
+impl Step {
+    fn new(code: &Arc<Code>, first: usize, count: usize) -> Step {
+        let (mut queries, mut pairs, mut signatures) = (Vec::new(), Vec::new(), Signatures::new(code));
+        for query in first..first + count {
+            pairs.extend(dependencies(code, code.queries[query]).into_iter().map(|other| (query, other)));
+            if let Node::Aggregate(index) = code.node(code.queries[query]) {
+                queries.push((query, *index as usize));
+            }
+        }
+        let (additive, others): (Vec<_>, Vec<_>) = queries
+            .iter()
+            .partition(|(_, index)| signatures.of_aggregate(&code.aggregates[*index]).is_some());
+        let (totals, others) = (WindowTotals::new(code, &additive), HotQueries::new(code, &others));
+        let shared = totals.as_ref().and(others.as_ref()).and_then(|_| HistoryScan::new(code, &queries));
+        Step { first, count, totals, others, shared, dependencies: pairs }
+    }
+
+    #[inline]
+    fn observe<'a>(&'a self, scope: &Scope<'a>, inputs: &'a impl RuleInputs, results: &mut [Observed]) {
+        if let (Some(scan), Some(totals), Some(others)) = (&self.shared, &self.totals, &self.others)
+            && let timeline = scan.timeline(inputs)
+            && !totals.is_cached(timeline)
+            && let Some(rows_max) = others.shared_rows_max(timeline)
+            && let Some(rows) = scan.observe(scope, inputs, rows_max, self.first, results)
+        {
+            return totals.build_if_long(timeline, scope, rows);
+        }
+        if let Some(totals) = &self.totals {
+            totals.observe(scope, inputs, self.first, results);
+        }
+        match &self.others {
+            Some(others) => others.observe(scope, inputs, self.first, results),
+            None if self.totals.is_none() => results[0] = scope.observation(scope.code.queries[self.first]),
+            None => {}
+        }
+    }
 }
 
 impl Plan {
@@ -38,17 +82,7 @@ impl Plan {
         let code = Arc::new(code);
         let mut first = 0;
         let steps = groups.iter().map(|group| {
-            let mut scan: Option<HistoryScan> = None;
-            let mut queries = Vec::new();
-            for query in first..first + group.len() {
-                if let Node::Aggregate(aggregate) = code.node(code.queries[query]) {
-                    let index = *aggregate as usize;
-                    let scan = scan.get_or_insert_with(|| HistoryScan::new(&code.aggregates[index]));
-                    scan.add(&code, query, index);
-                    queries.push((query, index));
-                }
-            }
-            let step = Step { first, count: group.len(), scan, totals: WindowTotals::new(&code, &queries) };
+            let step = Step::new(&code, first, group.len());
             first += group.len();
             step
         });
@@ -69,10 +103,11 @@ impl Plan {
             let (computed, pending) = results.split_at_mut(step.first);
             let scope = Scope::new(code, event, at_us, computed, &inputs);
             let pending = &mut pending[..step.count];
-            match (&step.scan, &step.totals) {
-                (Some(scan), Some(totals)) => totals.observe(scan, &scope, inputs, step.first, pending),
-                (Some(scan), None) => _ = scan.observe(&scope, inputs, step.first, pending),
-                (None, _) => pending[0] = scope.observation(code.queries[step.first]),
+            step.observe(&scope, inputs, pending);
+            for &(query, other) in &step.dependencies {
+                if matches!(computed[other], Observed::ScanLimit) {
+                    pending[query - step.first] = Observed::ScanLimit;
+                }
             }
         }
     }

@@ -83,13 +83,14 @@ fn rows_needed<'a>(code: &'a Code, comparison: &Comparison) -> Option<(&'a Aggre
     let range = Range::relative(&aggregate.windows)?;
     // A rule whose arithmetic overflows is treated as a match, and a single row is enough to cause an
     // overflow.
-    let rows_max = if may_overflow(code, aggregate) { 1 } else { ROWS_MAX };
+    let mut roots = Vec::new();
+    aggregate.visit_row_parts(|part| roots.push(part));
+    let rows_max = if may_overflow(code, roots) { 1 } else { ROWS_MAX };
     (rows > 0).then_some((aggregate, range, rows.min(rows_max) as usize))
 }
 
-fn may_overflow(code: &Code, aggregate: &Aggregate) -> bool {
-    let mut roots = Vec::new();
-    aggregate.visit_row_parts(|part| roots.push(part));
+/// Returns whether evaluating any of `roots` can overflow.
+pub(crate) fn may_overflow(code: &Code, roots: Vec<NodeId>) -> bool {
     let parts = reachable(roots, |id, pending| code.visit_parts(id, |part| pending.push(part)));
     parts.into_iter().any(|id| {
         matches!(

@@ -47,7 +47,8 @@ impl ConditionResults {
         self.0.unknown.iter().copied().map(ExpressionId)
     }
 
-    /// Returns the unknown conditions if any overflow occurred. Use [`Program::overflows`] to check each one.
+    /// Returns the unknown conditions if any overflow occurred. Use [`Program::overflows`] and
+    /// [`Program::exceeds_scan_limit`] to check each one.
     #[inline]
     pub fn overflow_suspects(&self) -> Option<impl Iterator<Item = ExpressionId>> {
         self.0.has_overflow.then(|| self.unknown())
@@ -215,6 +216,25 @@ impl Program {
         observations: &Observations,
     ) -> bool {
         self.scope(event, at_us, observations).boolean(self.condition(id)) == Err(NoValue::Overflow)
+    }
+
+    /// Returns whether an expression has no value because a query exceeded the scan limit.
+    #[cold]
+    pub fn exceeds_scan_limit(
+        &self,
+        id: ExpressionId,
+        event: &[Value],
+        at_us: i64,
+        observations: &Observations,
+    ) -> bool {
+        let scope = self.scope(event, at_us, observations);
+        observations.exceed_scan_limit()
+            && self.roots(id).into_iter().any(|node| scope.scalar(node) == Err(NoValue::ScanLimit))
+    }
+
+    /// Returns the number of rows that an aggregate may scan.
+    pub fn scan_limit(&self) -> usize {
+        self.code.scan_limit()
     }
 
     /// Evaluates a single condition.

@@ -5,6 +5,7 @@ use crate::{
     calendar::Unit,
     code::{Aggregate, ColumnLocation, Node, NodeId, Reducer, Step, Window, reachable},
     compiler::ExpressionId,
+    hot::is_summarized,
     program::Program,
     scalar::Kind,
     scan::computation,
@@ -43,7 +44,9 @@ pub enum Read {
     Ledger(usize),
     /// An aggregate that scans short histories and uses running totals for long ones.
     Totals { entity: usize, history: usize, reach_us: Option<i64> },
-    /// A history scan.
+    /// An aggregate that scans short histories and uses a sliding-window summary for long ones.
+    Summary { entity: usize, history: usize, reach_us: Option<i64> },
+    /// A history scan, which is subject to the scan limit.
     History {
         entity: usize,
         history: usize,
@@ -80,6 +83,10 @@ impl Program {
                     if signatures.of_aggregate(aggregate).is_some() {
                         reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
                         return;
+                    }
+                    if code.info(node).levels == 0 && is_summarized(code, aggregate, &mut signatures) {
+                        reads.push(Read::Summary { entity, history, reach_us: reach_us(aggregate) });
+                        return code.visit_parts(node, |part| pending.push(part));
                     }
                     reads.push(Read::History {
                         entity,

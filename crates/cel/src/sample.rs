@@ -3,6 +3,7 @@
 use crate::{
     budget,
     evaluate::{NoValue, Outcome},
+    moments::{Moments, fixed_point},
     scalar::{Kind, Scalar},
 };
 use std::cmp::Ordering;
@@ -50,12 +51,34 @@ impl Sample {
         let values = exact.chain(self.floats.iter().map(|value| value - self.floats[0]));
         let mean = values.clone().sum::<f64>() / count;
         let squares: f64 = values.map(|value| (value - mean) * (value - mean)).sum();
-        let deviation = libm::sqrt(squares / (count - 1.0));
-        let result = match kind {
-            Kind::Duration => i64::try_from(deviation.round() as i128).ok().map(Scalar::Duration),
-            _ => Scalar::float(deviation),
-        };
-        result.ok_or(NoValue::Overflow)
+        deviation_of(squares / (count - 1.0), kind)
+    }
+
+    /// Returns the exact moments of the values, unless one has no fixed-point form.
+    pub(crate) fn moments(&self, kind: Kind) -> Option<Moments> {
+        let exact = self.exact.iter().map(|&number| match kind {
+            Kind::Integer => Some(number / DECIMAL_ONE),
+            _ => fixed_point(&Scalar::Decimal(Decimal(number))),
+        });
+        let mut moments = Moments::default();
+        for number in exact.chain(self.floats.iter().map(|number| fixed_point(&Scalar::Float(*number)))) {
+            moments.add(number?, 1);
+        }
+        Some(moments)
+    }
+
+    /// Returns the percentile of `count` values, given a function that returns them in ascending order.
+    pub(crate) fn percentile_of_sorted(
+        kind: Kind,
+        rank: u32,
+        count: i64,
+        mut value_at: impl FnMut(i64) -> Scalar<'static>,
+    ) -> Outcome<Scalar<'static>> {
+        let (position, whole) = ((count - 1) as u128 * u128::from(rank), u128::from(RANK_MAX));
+        let mut neighbors = Sample::default();
+        neighbors.add(&value_at((position / whole) as i64));
+        neighbors.add(&value_at(position.div_ceil(whole) as i64));
+        neighbors.percentile(kind, (position % whole) as u32)
     }
 
     /// Returns the value at `rank`, interpolating linearly like SQL's `PERCENTILE_CONT`.
@@ -73,6 +96,16 @@ impl Sample {
             _ => Scalar::Decimal(Decimal(value)),
         })
     }
+}
+
+/// Returns the standard deviation of values of type `kind` that have the given variance.
+pub(crate) fn deviation_of(variance: f64, kind: Kind) -> Outcome<Scalar<'static>> {
+    let deviation = libm::sqrt(variance);
+    let result = match kind {
+        Kind::Duration => i64::try_from(deviation.round() as i128).ok().map(Scalar::Duration),
+        _ => Scalar::float(deviation),
+    };
+    result.ok_or(NoValue::Overflow)
 }
 
 /// Returns the values on either side of `rank`, and its position between them on a scale up to [`RANK_MAX`].

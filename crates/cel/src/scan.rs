@@ -15,6 +15,7 @@ use crate::{
 };
 use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
+use tollgate_storage::Timeline;
 
 /// Budget steps for one pass over a batch of [`ROWS_MAX`] rows.
 const BATCH_STEPS: u64 = 16;
@@ -62,8 +63,10 @@ struct Output {
 }
 
 impl HistoryScan {
-    pub(crate) fn new(aggregate: &Aggregate) -> HistoryScan {
-        HistoryScan {
+    /// Builds the plan from pairs of query ID and index into `Code::aggregates`, unless there are none.
+    pub(crate) fn new(code: &Code, queries: &[(usize, usize)]) -> Option<HistoryScan> {
+        let aggregate = &code.aggregates[queries.first()?.1];
+        let mut scan = HistoryScan {
             entity: usize::from(aggregate.entity),
             history: usize::from(aggregate.history),
             time_offset: aggregate.time_offset as usize,
@@ -75,11 +78,24 @@ impl HistoryScan {
             row_aggregates: Vec::new(),
             reads_strings: false,
             sliding_sums: Some(SlidingSums::default()),
-        }
+        };
+        queries.iter().for_each(|&(query, index)| scan.add(code, query, index));
+        Some(scan)
+    }
+
+    #[inline]
+    pub(crate) fn timeline<'a>(&self, inputs: &'a impl RuleInputs) -> Option<Timeline<'a>> {
+        inputs.timeline(self.entity, self.history)
+    }
+
+    /// Returns whether all queries are evaluated in batches and read only numbers.
+    #[inline]
+    pub(crate) fn is_cheap(&self) -> bool {
+        self.row_aggregates.is_empty() && !self.reads_strings
     }
 
     /// Adds a query to the scan. `index` is the index of its aggregate in `Code::aggregates`.
-    pub(crate) fn add(&mut self, code: &Code, query: usize, index: usize) {
+    fn add(&mut self, code: &Code, query: usize, index: usize) {
         let aggregate = &code.aggregates[index];
         aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
         let sliding_sums = self.sliding_sums.take();
@@ -113,21 +129,27 @@ impl HistoryScan {
     }
 
     /// Executes all queries and returns the number of rows scanned. `results[0]` belongs to query `first`.
+    /// Returns `None` if the queries may need more than `rows_max` rows, which must be at least one batch.
     pub(crate) fn observe<'a>(
         &'a self,
         scope: &Scope<'a>,
         inputs: &'a impl RuleInputs,
+        rows_max: usize,
         first: usize,
         results: &mut [Observed],
-    ) -> usize {
+    ) -> Option<usize> {
         if !inputs.is_known(self.entity) {
             self.set_all_missing(first, results);
-            return 0;
+            return Some(0);
         }
         let HistoryScan { entity, history, time_offset, .. } = *self;
         let past = PastRows { inputs, entity, history, time_offset, at_us: scope.at_us };
-        let rows = self.sliding_sums.as_ref().and_then(|sums| sums.observe(past, first, results));
-        rows.unwrap_or_else(|| self.observe_in_batches(scope, inputs, first, results))
+        let rows = self
+            .sliding_sums
+            .as_ref()
+            .filter(|_| rows_max == usize::MAX)
+            .and_then(|sums| sums.observe(past, first, results));
+        rows.or_else(|| self.observe_in_batches(scope, inputs, rows_max, first, results))
     }
 
     /// Sets the result of every query to missing.
@@ -143,9 +165,10 @@ impl HistoryScan {
         &'a self,
         scope: &Scope<'a>,
         inputs: &'a impl RuleInputs,
+        rows_max: usize,
         first: usize,
         results: &mut [Observed],
-    ) -> usize {
+    ) -> Option<usize> {
         let mut ranges = Ranges::new(self, scope);
         let mut selected = WindowMasks::new(self.windows.len());
         let mut row_aggregates = Vec::new();
@@ -161,16 +184,22 @@ impl HistoryScan {
         let mut rows = Batch::default();
         // Accumulators are needed only if the scan spans more than one batch.
         let mut accumulators: Option<Vec<Accumulator>> = None;
-        let mut earlier_rows = 0;
-        let mut flush = |rows: &mut Batch<'a>| {
+        let (mut earlier_rows, mut is_too_long) = (0, false);
+        let mut flush = |rows: &mut Batch<'a>, next_us: i64| {
             let sums = accumulators.get_or_insert_with(|| vec![Accumulator::default(); self.output_count]);
             let needs_more = self.accumulate(scope, rows, &ranges, &mut selected, sums)
                 | add_rows(&mut row_aggregates, &rows.rows);
+            // Rows with equal timestamps count toward the scan limit together.
+            let needs_more = needs_more || rows_max < usize::MAX && rows.times_us.last() == Some(&next_us);
             rows.clear();
             earlier_rows += ROWS_MAX;
-            needs_more
+            is_too_long = needs_more && earlier_rows + ROWS_MAX > rows_max;
+            needs_more && !is_too_long
         };
         self.gather(inputs, ranges.all, &mut rows, &mut flush);
+        if is_too_long {
+            return None;
+        }
 
         add_rows(&mut row_aggregates, &rows.rows);
         match &mut accumulators {
@@ -206,23 +235,23 @@ impl HistoryScan {
                 }
             }
         }
-        earlier_rows + rows.rows.len()
+        Some(earlier_rows + rows.rows.len())
     }
 
-    /// Collects the rows in a range. `flush` consumes each full batch and returns whether to continue.
-    /// `flush` is not inlined, so that the loop's state stays in registers.
+    /// Collects the rows in a range. `flush` receives each full batch and the next timestamp, and returns
+    /// whether to continue. It is not inlined, so that the loop's state stays in registers.
     #[inline]
     fn gather<'a>(
         &self,
         inputs: &'a impl RuleInputs,
         Range { after_us, until_us }: Range,
         rows: &mut Batch<'a>,
-        flush: &mut dyn FnMut(&mut Batch<'a>) -> bool,
+        flush: &mut dyn FnMut(&mut Batch<'a>, i64) -> bool,
     ) {
         let time_offset = self.time_offset;
         let take = move |row: RowRef<'a>| {
             let time_us = row.integer(time_offset, 8);
-            let is_taken = time_us > after_us && (!rows.rows.is_full() || flush(rows));
+            let is_taken = time_us > after_us && (!rows.rows.is_full() || flush(rows, time_us));
             if is_taken {
                 rows.push(row, time_us);
             }

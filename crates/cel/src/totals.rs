@@ -30,13 +30,11 @@ pub(crate) const SUMMAND_MAX: u128 = 1 << 90;
 
 /// Budget steps for evaluating one `Term` on one row. This limit is needed because writes update totals
 /// outside any event's budget. If a row exceeds it, windows that contain the row are scanned instead.
-const SUMMAND_STEPS: u64 = 100_000;
+pub(crate) const SUMMAND_STEPS: u64 = 100_000;
 
 /// The plan for executing one history's queries with running totals.
 #[derive(Debug)]
 pub(crate) struct WindowTotals {
-    entity: usize,
-    history: usize,
     time_offset: usize,
     /// The definition of the totals. Its *edges* are the timestamps at which totals are read: the start of
     /// each window, followed by `ends_us`.
@@ -49,8 +47,8 @@ pub(crate) struct WindowTotals {
     /// The index of each window's end in `ends_us`.
     ends: Vec<usize>,
     outputs: Vec<Output>,
-    /// The scan for queries that totals cannot compute.
-    rest: Option<HistoryScan>,
+    /// The scan that computes the same queries without totals.
+    scan: HistoryScan,
 }
 
 #[derive(Debug)]
@@ -65,18 +63,15 @@ struct Output {
 }
 
 impl WindowTotals {
-    /// Builds the plan from pairs of query ID and index into `Code::aggregates`. Returns `None` if no query
-    /// can use totals.
+    /// Builds the plan from pairs of query ID and index into `Code::aggregates`. Returns `None` if there are
+    /// none. Every aggregate must have a signature.
     pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<WindowTotals> {
         // Terms and windows are ordered by their signatures, so that the order of rules does not matter.
         let (mut terms, mut windows) = (BTreeMap::new(), BTreeMap::new());
-        let (mut signatures, mut outputs, mut rest) = (Signatures::new(code), Vec::new(), None);
+        let (mut signatures, mut outputs) = (Signatures::new(code), Vec::new());
         for &(query, index) in queries {
             let aggregate = &code.aggregates[index];
-            let Some((window, selection)) = signatures.of_aggregate(aggregate) else {
-                rest.get_or_insert_with(|| HistoryScan::new(aggregate)).add(code, query, index);
-                continue;
-            };
+            let (window, selection) = signatures.of_aggregate(aggregate).expect("the aggregate is additive");
             windows.insert(window, aggregate.windows.clone());
             let are_sums = [
                 matches!(aggregate.reducer, Reducer::Sum | Reducer::Average),
@@ -98,8 +93,6 @@ impl WindowTotals {
         let ends_us = Vec::from_iter(BTreeSet::from_iter(offsets_us.clone().chain([0])));
         let ends = offsets_us.map(|end_us| ends_us.partition_point(|other| *other < end_us)).collect();
         Some(WindowTotals {
-            entity: usize::from(first.entity),
-            history: usize::from(first.history),
             time_offset: first.time_offset as usize,
             measure: Measure {
                 signature: signature((&term_keys, &window_keys)),
@@ -112,43 +105,63 @@ impl WindowTotals {
             windows,
             ends_us,
             ends,
-            rest,
+            scan: HistoryScan::new(code, queries)?,
         })
     }
 
-    /// Executes the queries with the entity's totals if it has them. Otherwise runs `scan`, and builds totals
-    /// if the history turns out to be long.
+    #[inline]
+    pub(crate) fn is_cached(&self, timeline: Option<Timeline<'_>>) -> bool {
+        timeline.is_some_and(|timeline| timeline.has_totals(&self.measure))
+    }
+
+    /// Executes the queries with the entity's totals if it has them. Otherwise scans, and builds totals if
+    /// the history turns out to be long.
     #[inline]
     pub(crate) fn observe<'a>(
         &'a self,
-        scan: &'a HistoryScan,
         scope: &Scope<'a>,
         inputs: &'a impl RuleInputs,
         first: usize,
         results: &mut [Observed],
     ) {
-        let timeline = inputs.timeline(self.entity, self.history);
-        if let Some(timeline) = timeline.filter(|timeline| timeline.has_totals(&self.measure)) {
-            let totals = timeline.totals(&self.measure, &self.edges_us(scope));
-            let rest = if self.compute(&totals, first, results) { self.rest.as_ref() } else { Some(scan) };
-            if let Some(rest) = rest {
-                rest.observe(scope, inputs, first, results);
-            }
+        let timeline = self.scan.timeline(inputs);
+        if self.read(timeline, scope, first, results) {
             return;
         }
-        let (rows, steps) =
-            budget::measure(budget::remaining(), || scan.observe(scope, inputs, first, results));
-        // Build totals even if the scan exceeded its budget. Otherwise, every later event of this entity
-        // would fail too.
+        let scan = || self.scan.observe(scope, inputs, usize::MAX, first, results);
+        let (rows, steps) = budget::measure(budget::remaining(), scan);
+        self.build_if_long(timeline, scope, rows.ok().flatten().unwrap_or(usize::MAX));
+        // The event must not fail merely because the totals were not cached yet.
+        match rows {
+            Ok(_) if steps < SUMMAND_STEPS => budget::charge(steps),
+            _ if self.read(timeline, scope, first, results) => {}
+            Ok(_) => budget::charge(steps),
+            Err(_) => budget::exhausted(),
+        }
+    }
+
+    /// Computes the results from cached totals. Returns false if the history must be scanned.
+    #[inline]
+    fn read(
+        &self,
+        timeline: Option<Timeline<'_>>,
+        scope: &Scope<'_>,
+        first: usize,
+        results: &mut [Observed],
+    ) -> bool {
+        timeline.filter(|_| self.is_cached(timeline)).is_some_and(|timeline| {
+            self.compute(&timeline.totals(&self.measure, &self.edges_us(scope)), first, results)
+        })
+    }
+
+    /// Builds the entity's totals if a scan of `rows` rows justifies it.
+    #[inline]
+    pub(crate) fn build_if_long(&self, timeline: Option<Timeline<'_>>, scope: &Scope<'_>, rows: usize) {
         if let Some(timeline) = timeline
-            && let Some(rows_needed) = timeline.rows_for_totals(&self.measure, rows.unwrap_or(usize::MAX))
+            && let Some(rows_needed) = timeline.rows_for_totals(&self.measure, rows)
         {
             // If even this budget is too small, the next event scans again.
             let _ = budget::limit(budget::SETUP_STEPS, || self.build(timeline, scope, rows_needed));
-        }
-        match rows {
-            Ok(_) => budget::charge(steps),
-            Err(_) => budget::exhausted(),
         }
     }
 
@@ -325,7 +338,8 @@ impl<'a> Signatures<'a> {
         (!parts.contains(&None)).then(|| (signature(windows), signature((aggregate.steps.len(), parts))))
     }
 
-    fn of_node(&mut self, id: NodeId) -> Option<u128> {
+    /// Returns the signature of an expression, or `None` unless it depends only on the innermost row.
+    pub(crate) fn of_node(&mut self, id: NodeId) -> Option<u128> {
         if let Some(known) = self.known.get(&id) {
             return *known;
         }
@@ -354,7 +368,7 @@ impl<'a> Signatures<'a> {
 
 /// Hashes a value's `Debug` output. Signatures never leave the process, so that output may change between
 /// releases.
-fn signature(value: impl Debug) -> u128 {
+pub(crate) fn signature(value: impl Debug) -> u128 {
     let hash = digest::digest(&SHA256, format!("{value:?}").as_bytes());
     u128::from_be_bytes(*hash.as_ref().first_chunk().expect("a SHA-256 hash has at least 16 bytes"))
 }

@@ -11,7 +11,7 @@ mod thresholds;
 
 use crate::{
     code::NodeId,
-    evaluate::{NoValue, Outcome, Scope},
+    evaluate::{Outcome, Scope},
 };
 use feature::Feature;
 use smallvec::SmallVec;
@@ -94,7 +94,7 @@ impl IndexResults {
     /// Converts an outcome to an `Option`, recording any overflow.
     #[inline(always)]
     fn note_overflow<T>(&mut self, outcome: Outcome<T>) -> Option<T> {
-        outcome.inspect_err(|no_value| self.has_overflow |= *no_value == NoValue::Overflow).ok()
+        outcome.inspect_err(|no_value| self.has_overflow |= no_value.is_overflow()).ok()
     }
 
     /// Sorts and deduplicates `unknown`, and removes the conditions that another case made true.

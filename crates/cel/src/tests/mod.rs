@@ -3,6 +3,7 @@
 mod conformance;
 mod errors;
 mod functions;
+mod hot_keys;
 mod oracle;
 mod packs;
 mod random;

@@ -1,0 +1,186 @@
+//! Splits the leading filters of an aggregate into conjuncts, and classifies each by what it depends on.
+
+use crate::{
+    aggregate::Range,
+    budget,
+    code::{Aggregate, Code, ColumnLocation, Node, NodeId, Step, reachable},
+    evaluate::{NoValue, Outcome, Scope},
+    inputs::NoInputs,
+    precondition::may_overflow,
+    scalar::Kind,
+    syntax::Operator,
+    totals::{SUMMAND_STEPS, Signatures},
+};
+use tollgate_schema::row::RowRef;
+
+/// The condition `value <operator> operand`. The value depends only on the row, and the operand does not.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Comparison {
+    pub(super) value: NodeId,
+    pub(super) operator: Operator,
+    pub(super) operand: NodeId,
+    /// Whether a row without a value passes, as in the search for a counterexample to `all`.
+    pub(super) accepts_null: bool,
+    /// A row-independent alternative, as in `!given(device) || p.device != device`.
+    pub(super) bypass: Option<NodeId>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Conjunct {
+    /// A condition that depends only on the row.
+    Row(NodeId),
+    /// A condition that does not depend on the row.
+    Event(NodeId),
+    Comparison(Comparison),
+    /// `p.at <operator> operand`, or `p.at <operator> now - operand` if the operand is a duration.
+    Time(Operator, NodeId),
+    Other,
+}
+
+/// The conjuncts of each filter that precedes the first `recent` or `session` step or nested scan.
+#[derive(Debug)]
+pub(super) struct Conditions {
+    pub(super) filters: Vec<Vec<Conjunct>>,
+}
+
+/// Evaluates expressions that depend only on `row`. Exceeding the steps for one row counts as an overflow.
+pub(super) fn with_row<T>(
+    code: &Code,
+    aggregate: &Aggregate,
+    row: RowRef<'_>,
+    evaluate: impl FnOnce(&Scope<'_>) -> Outcome<T>,
+) -> Outcome<T> {
+    let mut scope = Scope::new(code, &[], 0, &[], &NoInputs).inner();
+    scope.set_row(row);
+    let (result, steps) = budget::measure(SUMMAND_STEPS, || evaluate(&scope));
+    budget::charge(steps + code.row_weight(aggregate));
+    result.unwrap_or(Err(NoValue::Overflow))
+}
+
+impl Conditions {
+    pub(super) fn new(code: &Code, aggregate: &Aggregate, signatures: &mut Signatures<'_>) -> Conditions {
+        // Narrowing the window must not hide a failure of an earlier filter, or change the rounding.
+        let (mut filters, mut may_narrow) = (Vec::new(), !aggregate.is_rounded(code));
+        for step in &aggregate.steps {
+            let Step::Filter(condition) = *step else { break };
+            // Skipping rows would change the number of rows that nested scans count toward their limit.
+            let parts = reachable(vec![condition], |id, next| code.visit_parts(id, |part| next.push(part)));
+            if parts.into_iter().any(|part| matches!(code.node(part), Node::Aggregate(_))) {
+                break;
+            }
+            let (mut conjuncts, mut pending) = (Vec::new(), vec![condition]);
+            while let Some(node) = pending.pop() {
+                if signatures.of_node(node).is_some() {
+                    conjuncts.push(Conjunct::Row(node));
+                } else if code.info(node).levels == 0 {
+                    conjuncts.push(Conjunct::Event(node));
+                } else if let Node::And(left, right) = *code.node(node) {
+                    pending.extend([right, left]);
+                } else {
+                    conjuncts.push(match Comparison::new(code, node) {
+                        Some(it) if may_narrow && let Some(time) = it.as_time(code, aggregate) => time,
+                        Some(it) if signatures.of_node(it.value).is_some() => Conjunct::Comparison(it),
+                        _ => Conjunct::Other,
+                    });
+                }
+            }
+            may_narrow &= matches!(conjuncts[..], [Conjunct::Row(node)] if !may_overflow(code, vec![node]));
+            filters.push(conjuncts);
+        }
+        Conditions { filters }
+    }
+
+    pub(super) fn conjuncts(&self) -> impl Iterator<Item = Conjunct> + Clone {
+        self.filters.iter().flatten().copied()
+    }
+
+    /// Returns the part of `range` that satisfies the conditions on time. Fails if an operand has no value.
+    pub(super) fn narrow(&self, mut range: Range, scope: &Scope<'_>) -> Outcome<Range> {
+        for conjunct in self.conjuncts() {
+            let Conjunct::Time(operator, operand) = conjunct else { continue };
+            let time_us = match scope.code.kind(operand) {
+                Kind::Duration => {
+                    scope.at_us.checked_sub(scope.integer(operand)?).ok_or(NoValue::Overflow)?
+                }
+                _ => scope.integer(operand)?,
+            };
+            match operator {
+                Operator::Less => range.until_us = range.until_us.min(time_us.saturating_sub(1)),
+                Operator::LessOrEqual => range.until_us = range.until_us.min(time_us),
+                Operator::Greater => range.after_us = range.after_us.max(time_us),
+                _ => range.after_us = range.after_us.max(time_us.saturating_sub(1)),
+            }
+        }
+        Ok(range)
+    }
+
+    /// Returns the row-only conditions that can exclude a row whatever the event is. Each is paired with
+    /// whether it is a whole filter, which also excludes the row by being unknown.
+    pub(super) fn prefilter(&self) -> Vec<(NodeId, bool)> {
+        let mut found = Vec::new();
+        for filter in &self.filters {
+            let is_whole = matches!(filter[..], [Conjunct::Row(_)]);
+            found.extend(filter.iter().filter_map(|conjunct| match conjunct {
+                Conjunct::Row(node) => Some((*node, is_whole)),
+                _ => None,
+            }));
+            // This filter can fail before a later one excludes the row.
+            if !is_whole {
+                break;
+            }
+        }
+        found
+    }
+}
+
+impl Comparison {
+    fn new(code: &Code, node: NodeId) -> Option<Comparison> {
+        let is_event = |node: NodeId| code.info(node).levels == 0;
+        let plain = |node| Comparison::new(code, node).filter(Comparison::is_plain);
+        let negated = |node| plain(node).map(|it| Comparison { operator: it.operator.negated(), ..it });
+        match *code.node(node) {
+            Node::Not(inner) => negated(inner),
+            Node::Fails(inner) => Some(Comparison { accepts_null: true, ..negated(inner)? }),
+            Node::Or(bypass, inner) | Node::Or(inner, bypass) if is_event(bypass) => {
+                Some(Comparison { bypass: Some(bypass), ..plain(inner)? })
+            }
+            Node::Compare(operator, left, right) | Node::CompareIntegers(operator, left, right) => {
+                let (value, operator, operand) = if is_event(right) {
+                    (left, operator, right)
+                } else {
+                    (right, operator.mirrored(), left)
+                };
+                let comparison = Comparison { value, operator, operand, accepts_null: false, bypass: None };
+                (is_event(operand) && code.kind(value) == code.kind(operand)).then_some(comparison)
+            }
+            _ => None,
+        }
+    }
+
+    pub(super) fn is_plain(&self) -> bool {
+        !self.accepts_null && self.bypass.is_none()
+    }
+
+    /// Returns whether the comparison selects exactly the rows with one value.
+    pub(super) fn is_equality(&self) -> bool {
+        self.is_plain() && self.operator == Operator::Equal
+    }
+
+    /// Returns the equivalent bound on the row's timestamp, if there is one.
+    fn as_time(&self, code: &Code, aggregate: &Aggregate) -> Option<Conjunct> {
+        let time = ColumnLocation::Fixed { offset: aggregate.time_offset, width: 8 };
+        let is_time = |node| {
+            code.kind(node) == Kind::Time
+                && matches!(*code.node(node), Node::Column { level: 0, location, .. } if location == time)
+        };
+        match *code.node(self.value) {
+            _ if self.bypass.is_some() || matches!(self.operator, Operator::Equal | Operator::NotEqual) => {
+                None
+            }
+            Node::Arithmetic(Operator::Subtract, now, at) if *code.node(now) == Node::Now && is_time(at) => {
+                Some(Conjunct::Time(self.operator.mirrored(), self.operand))
+            }
+            _ => is_time(self.value).then_some(Conjunct::Time(self.operator, self.operand)),
+        }
+    }
+}

@@ -1,0 +1,273 @@
+//! Evaluates the aggregates that running totals cannot compute, at a cost that is bounded for hot keys.
+//!
+//! A short history is read by one shared scan. On a long history, each query runs separately:
+//! - If it has a [`Layout`], it reads a sliding-window summary that the store maintains. Without a summary,
+//!   it scans the whole window and yields the same result.
+//! - Any other query scans, subject to the scan limit.
+//!
+//! Scans skip the rows that conditions on the row alone exclude, and count only the remaining *candidates*.
+//! Whether the limit is exceeded therefore depends only on the query, the event and the rows.
+
+mod conditions;
+mod layout;
+mod multiset;
+mod summaries;
+
+use crate::{
+    aggregate::{AggregateState, Range},
+    budget,
+    code::{Aggregate, Code, NodeId},
+    evaluate::{NoValue, Outcome, Scope},
+    inputs::RuleInputs,
+    moments::FLOATING_ROWS_MAX,
+    observed::Observed,
+    scalar::{Kind, Scalar},
+    scan::HistoryScan,
+    scan_limit::LimitedScan,
+    totals::{Signatures, signature},
+};
+use conditions::{Conditions, Conjunct, with_row};
+use layout::{Layout, Payload, Selection};
+use std::sync::Arc;
+use summaries::{Candidates, Values};
+use tollgate_schema::row::RowRef;
+use tollgate_storage::{Summary, Timeline};
+
+/// The number of rows that a query reads before it builds a summary.
+const SHORT_ROWS: usize = 128;
+/// The corresponding number for a scan that evaluates only numbers, in batches.
+const SHORT_BATCHED_ROWS: usize = 512;
+/// The number of consecutive excluded rows after which a scan seeks the next candidate in a cached summary.
+const GAP_ROWS: usize = 8;
+
+/// Returns whether a summary can compute an aggregate that is not nested in another.
+pub(crate) fn is_summarized(code: &Code, aggregate: &Aggregate, signatures: &mut Signatures<'_>) -> bool {
+    Layout::new(code, aggregate, &Conditions::new(code, aggregate, signatures), signatures).is_some()
+}
+
+/// Queries on one history.
+#[derive(Debug)]
+pub(crate) struct HotQueries {
+    scan: HistoryScan,
+    /// The queries with their IDs.
+    queries: Vec<(usize, Arc<Query>)>,
+    /// The signatures of all summaries that the queries may have.
+    signatures: Vec<u128>,
+    scan_limit: usize,
+}
+
+impl HotQueries {
+    /// Builds the plan from pairs of query ID and index into `Code::aggregates`, unless there are none.
+    pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<HotQueries> {
+        let (scan, signatures) = (HistoryScan::new(code, queries)?, &mut Signatures::new(code));
+        let query = |&(id, index): &(usize, usize)| (id, Arc::new(Query::new(code, index, signatures)));
+        let queries: Vec<_> = queries.iter().map(query).collect();
+        let signatures = queries.iter().flat_map(|(_, it)| [it.values_id, it.candidates_id]).collect();
+        Some(HotQueries { scan, queries, signatures, scan_limit: code.scan_limit() })
+    }
+
+    /// Returns the number of rows that a shared scan may read, or `None` if the key is known to be hot.
+    #[inline]
+    pub(crate) fn shared_rows_max(&self, timeline: Option<Timeline<'_>>) -> Option<usize> {
+        let Some(timeline) = timeline else { return Some(self.scan_limit) };
+        let is_cheap = self.scan.is_cheap() && timeline.index.is_none();
+        let rows = if is_cheap { SHORT_BATCHED_ROWS } else { SHORT_ROWS };
+        (!timeline.has_summary(&self.signatures)).then_some(rows.min(self.scan_limit))
+    }
+
+    /// Executes the queries. `results[0]` belongs to query `first`.
+    pub(crate) fn observe<'a>(
+        &'a self,
+        scope: &Scope<'a>,
+        inputs: &'a impl RuleInputs,
+        first: usize,
+        results: &mut [Observed],
+    ) {
+        let timeline = self.scan.timeline(inputs);
+        let rows_max = self.shared_rows_max(timeline);
+        if rows_max.and_then(|rows| self.scan.observe(scope, inputs, rows, first, results)).is_none() {
+            for (id, query) in &self.queries {
+                results[id - first] = query.evaluate(scope, timeline).into();
+            }
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Query {
+    code: Arc<Code>,
+    /// An index into `Code::aggregates`.
+    index: usize,
+    conditions: Conditions,
+    layout: Option<Layout>,
+    /// See [`Conditions::prefilter`].
+    prefilter: Vec<(NodeId, bool)>,
+    /// The signatures of the two summaries. Equivalent queries share them, also across programs.
+    values_id: u128,
+    candidates_id: u128,
+}
+
+impl Query {
+    fn new(code: &Arc<Code>, index: usize, signatures: &mut Signatures<'_>) -> Query {
+        let aggregate = &code.aggregates[index];
+        let conditions = Conditions::new(code, aggregate, signatures);
+        let layout = Layout::new(code, aggregate, &conditions, signatures);
+        let mut of_conjunct = |conjunct: &Conjunct| match *conjunct {
+            Conjunct::Row(node) => signature(signatures.of_node(node)),
+            Conjunct::Comparison(it) => {
+                signature((signatures.of_node(it.value), it.is_equality(), it.is_plain(), it.accepts_null))
+            }
+            Conjunct::Time(operator, bound) => signature((operator, signatures.of_node(bound).ok_or(bound))),
+            Conjunct::Event(_) | Conjunct::Other => 0,
+        };
+        let filters = conditions.filters.iter().map(|it| Vec::from_iter(it.iter().map(&mut of_conjunct)));
+        let candidates_id = signature((&aggregate.windows, Vec::from_iter(filters)));
+        let values_id =
+            signature((candidates_id, &layout, aggregate.element.map(|it| signatures.of_node(it))));
+        let prefilter = conditions.prefilter();
+        Query { code: code.clone(), index, conditions, layout, prefilter, values_id, candidates_id }
+    }
+
+    fn aggregate(&self) -> &Aggregate {
+        &self.code.aggregates[self.index]
+    }
+
+    /// Returns false if the row cannot affect the result for any event.
+    fn is_candidate(&self, row: RowRef<'_>) -> bool {
+        let passes = |scope: &Scope<'_>| {
+            for &(node, is_whole) in &self.prefilter {
+                match (scope.boolean(node), is_whole) {
+                    (Ok(false), _) | (Err(NoValue::Row), true) => return Ok(false),
+                    (Err(failure), true) => return Err(failure),
+                    _ => {}
+                }
+            }
+            Ok(true)
+        };
+        self.prefilter.is_empty() || with_row(&self.code, self.aggregate(), row, passes) != Ok(false)
+    }
+
+    fn visit<'a>(&self, scope: &Scope<'a>, range: Range, mut visit: impl FnMut(RowRef<'a>) -> bool) {
+        let aggregate = self.aggregate();
+        let visit = &mut |row| aggregate.time_of(row) > range.after_us && visit(row);
+        scope.source.visit_history(aggregate.entity.into(), aggregate.history.into(), range.until_us, visit);
+    }
+
+    /// Returns whether `range` has more than `rows` rows.
+    fn has_more_than(&self, scope: &Scope<'_>, range: Range, rows: usize) -> bool {
+        let mut count = 0;
+        self.visit(scope, range, |_| {
+            count += 1;
+            count <= rows
+        });
+        count > rows
+    }
+
+    /// Returns the part of `window` that the conditions on time select, unless one of them can fail.
+    fn narrow(&self, scope: &Scope<'_>, window: Range) -> Option<Range> {
+        let is_age = |it| matches!(it, Conjunct::Time(_, bound) if self.code.kind(bound) == Kind::Duration);
+        // `now - p.at` overflows for the rows in this range.
+        let ancient = Range { until_us: scope.at_us.saturating_add(i64::MIN), ..window };
+        let overflows = ancient.after_us < ancient.until_us
+            && self.conditions.conjuncts().any(is_age)
+            && self.has_more_than(scope, ancient, 0);
+        self.conditions.narrow(window, scope).ok().filter(|_| !overflows)
+    }
+
+    fn evaluate<'a>(
+        self: &Arc<Self>,
+        scope: &Scope<'a>,
+        timeline: Option<Timeline<'_>>,
+    ) -> Outcome<Scalar<'a>> {
+        let aggregate = &scope.code.aggregates[self.index];
+        let mut state = AggregateState::new(aggregate, scope)?;
+        let narrowed = self.narrow(scope, state.range());
+        let range = narrowed.unwrap_or(state.range());
+        let (is_rounded, mut is_unsatisfiable) = (aggregate.is_rounded(scope.code), false);
+        if let (Some(layout), Some(timeline), Some(_)) = (&self.layout, timeline, narrowed) {
+            if !timeline.has_summary(&[self.values_id]) {
+                let (mut probe, mut rows) = (AggregateState::new(aggregate, scope)?, 0);
+                self.visit(scope, range, |row| {
+                    rows += 1;
+                    rows <= SHORT_ROWS && probe.add(row)
+                });
+                if rows <= SHORT_ROWS {
+                    return probe.finish();
+                }
+            }
+            let selection = Selection::new(&self.conditions, scope);
+            let read = |values: &mut Values, rows| match &selection {
+                _ if values.irregular_rows > 0 || is_rounded && rows <= FLOATING_ROWS_MAX => None,
+                Selection::Ranges(ranges) => Some(values.reduce(self, ranges)),
+                other => {
+                    is_unsatisfiable = matches!(other, Selection::Unsatisfiable);
+                    None
+                }
+            };
+            match summarize(timeline, self.values_id, range, || Values::new(self.clone()), read).flatten() {
+                // Only the store knows the order of rows with equal timestamps.
+                Some(Ok(Scalar::Time(until_us))) if matches!(layout.payload, Payload::Time { .. }) => {
+                    self.visit(scope, Range { after_us: until_us - 1, until_us }, |row| state.add(row));
+                    return state.finish();
+                }
+                Some(result) => return result,
+                None => {}
+            }
+        }
+        if is_rounded && !self.prefilter.is_empty() && self.has_more_than(scope, range, FLOATING_ROWS_MAX) {
+            state.mark_long();
+        }
+        let limit = if self.layout.is_some() { usize::MAX } else { scope.code.scan_limit() };
+        let mut scan = LimitedScan::new(aggregate, state, limit);
+        self.visit_candidates(scope, timeline, range, |row| {
+            scan.add(row) && !(is_unsatisfiable && scan.has_failed())
+        });
+        scan.finish()
+    }
+
+    /// Visits the candidates in `range`, newest first. Long runs of other rows are skipped with a summary.
+    fn visit_candidates<'a>(
+        self: &Arc<Self>,
+        scope: &Scope<'a>,
+        mut timeline: Option<Timeline<'_>>,
+        range: Range,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        let is_cached = timeline.is_some_and(|timeline| timeline.has_summary(&[self.candidates_id]));
+        let gap_max = if is_cached { GAP_ROWS } else { SHORT_ROWS };
+        let mut resume_us = Some(range.until_us);
+        while let Some(until_us) = resume_us.take() {
+            let (mut gap, mut candidate_us) = (0, until_us);
+            self.visit(scope, Range { until_us, ..range }, |row| {
+                let time_us = self.aggregate().time_of(row);
+                if self.is_candidate(row) {
+                    (gap, candidate_us) = (0, time_us);
+                    return visit(row);
+                }
+                gap += 1;
+                // Resuming at the timestamp of a visited candidate would visit it again.
+                resume_us = timeline.filter(|_| gap > gap_max && time_us < candidate_us).map(|_| time_us);
+                resume_us.is_none()
+            });
+            if let Some((rows, until_us)) = timeline.zip(resume_us) {
+                let create = || Candidates::new(self.clone());
+                match summarize(rows, self.candidates_id, range, create, |it, _| it.latest(until_us)) {
+                    Some(latest_us) => resume_us = latest_us,
+                    None => timeline = None,
+                }
+            }
+        }
+    }
+}
+
+/// Reads a summary. Maintaining it is not charged to the event, because that work depends on the cache.
+fn summarize<S: Summary, T>(
+    timeline: Timeline<'_>,
+    signature: u128,
+    Range { after_us, until_us }: Range,
+    create: impl FnOnce() -> S,
+    read: impl FnOnce(&mut S, usize) -> T,
+) -> Option<T> {
+    let work = || timeline.summarize(signature, (after_us, until_us), create, read);
+    budget::limit(budget::SETUP_STEPS, work).ok()?
+}

@@ -1,0 +1,74 @@
+//! The limit on the number of rows that one aggregate scans.
+
+use crate::{
+    aggregate::AggregateState,
+    code::{Aggregate, Reducer, Step},
+    evaluate::{NoValue, Outcome},
+    scalar::Scalar,
+};
+use std::cell::Cell;
+use tollgate_schema::row::RowRef;
+
+/// The default number of rows that an aggregate may scan.
+pub const SCAN_LIMIT: u32 = 10_000;
+
+/// The lowest valid scan limit. It exceeds one batch of rows, which is always read whole.
+pub const SCAN_LIMIT_MIN: u32 = 100;
+
+/// The scans nested in one aggregate may together read this many times the scan limit.
+pub(crate) const NESTED_FACTOR: usize = 100;
+
+thread_local! {
+    /// The rows read by all finished scans of this thread. Only differences are meaningful.
+    pub(crate) static SCANNED_ROWS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// An aggregate that fails with [`NoValue::ScanLimit`] if it needs too many rows.
+///
+/// The order of rows with equal timestamps depends on the partitioning. If a row determines the result, all
+/// rows with its timestamp therefore count, except in aggregates that select rows by position anyway.
+pub(crate) struct LimitedScan<'a> {
+    aggregate: &'a Aggregate,
+    state: AggregateState<'a>,
+    rows: usize,
+    limit: usize,
+    counts_ties: bool,
+    /// The timestamp of the row that determined the result.
+    settled_us: Option<i64>,
+}
+
+impl<'a> LimitedScan<'a> {
+    /// Starts a scan. A `limit` of `usize::MAX` disables the limit, and `recent(n)` raises it to `n`.
+    pub(crate) fn new(aggregate: &'a Aggregate, state: AggregateState<'a>, mut limit: usize) -> Self {
+        let mut counts_ties =
+            limit < usize::MAX && !matches!(aggregate.reducer, Reducer::Newest | Reducer::OfNewestRow);
+        for step in &aggregate.steps {
+            if let Step::Recent(rows) = *step {
+                (limit, counts_ties) = (limit.max(rows as usize), false);
+            }
+        }
+        LimitedScan { aggregate, state, rows: 0, limit, counts_ties, settled_us: None }
+    }
+
+    /// Adds the next older row, and returns whether to continue.
+    pub(crate) fn add(&mut self, row: RowRef<'a>) -> bool {
+        let time_us = self.aggregate.time_of(row);
+        if time_us <= self.state.range().after_us || self.settled_us.is_some_and(|it| time_us < it) {
+            return false;
+        }
+        self.rows += 1;
+        if self.settled_us.is_none() && !self.state.add(row) {
+            self.settled_us = Some(time_us);
+        }
+        self.rows <= self.limit && (self.settled_us.is_none() || self.counts_ties)
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.state.has_failed()
+    }
+
+    pub(crate) fn finish(self) -> Outcome<Scalar<'a>> {
+        SCANNED_ROWS.set(SCANNED_ROWS.get() + self.rows);
+        if self.rows > self.limit { Err(NoValue::ScanLimit) } else { self.state.finish() }
+    }
+}

@@ -1,0 +1,401 @@
+//! Compares evaluation on hot keys with a plain row-by-row scan, and counts the rows that it reads.
+
+use super::support::{NOW, Policy, SECOND};
+use crate::{
+    Program, RuleInputs, aggregate::AggregateState, code::Node, evaluate::Scope, observed::Observed,
+};
+use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+};
+use tollgate_schema::{
+    row::{RowBuf, RowRef},
+    value::{Decimal, Value},
+};
+use tollgate_storage::{
+    Store, Summary, Timeline, dynamic,
+    tier::{FlushOptions, MemoryDisk, SegmentCache},
+};
+
+const DDL: &str = "CREATE TABLE sales (owner BIGINT NOT NULL, at TIMESTAMP NOT NULL, shop BIGINT NOT NULL,
+        cents BIGINT, price DECIMAL, rate FLOAT, card VARCHAR(8), label VARCHAR(8));
+    PARTITION TABLE sales ON COLUMN owner;
+    CREATE INDEX of_owner ON sales (owner, at);
+    CREATE INDEX of_shop ON sales (shop, at);";
+
+type Sale = Vec<(&'static str, Value)>;
+
+/// The rows of key 0, which is the owner if there is one partition, and otherwise the shop.
+struct Fixture {
+    policy: Policy,
+    stores: Vec<Store>,
+    disks: Vec<MemoryDisk>,
+    rows: Vec<(usize, RowBuf)>,
+    random: SmallRng,
+}
+
+struct Inputs<'a> {
+    timeline: Timeline<'a>,
+    has_cache: bool,
+    visited: Cell<usize>,
+}
+
+impl RuleInputs for Inputs<'_> {
+    fn is_known(&self, _: usize) -> bool {
+        true
+    }
+
+    fn row(&self, _: usize) -> Option<RowRef<'_>> {
+        None
+    }
+
+    fn visit_history<'a>(
+        &'a self,
+        _: usize,
+        _: usize,
+        until_us: i64,
+        mut visit: impl FnMut(RowRef<'a>) -> bool,
+    ) {
+        self.timeline.visit(until_us, |row| {
+            self.visited.update(|rows| rows + 1);
+            visit(row)
+        });
+    }
+
+    fn timeline(&self, _: usize, _: usize) -> Option<Timeline<'_>> {
+        self.has_cache.then_some(self.timeline)
+    }
+
+    fn is_listed(&self, _: usize, _: &Value) -> bool {
+        false
+    }
+}
+
+impl Fixture {
+    fn new(partitions: usize, seed: u64) -> Fixture {
+        let policy = Policy::new(DDL, "sales", &[]).entity("key", None, &[("sales", "sales", "at")]);
+        let catalog = Arc::new(policy.catalog.clone());
+        let (stores, disks) =
+            (0..partitions).map(|_| (Store::new(catalog.clone()), MemoryDisk::default())).unzip();
+        Fixture { policy, stores, disks, rows: Vec::new(), random: SmallRng::seed_from_u64(seed) }
+    }
+
+    fn program(&self, chains: &[impl AsRef<str>], scan_limit: u32) -> Program {
+        let mut compiler = self.policy.compiler();
+        compiler.set_scan_limit(scan_limit);
+        for text in chains.iter().map(|chain| format!("key.sales{}", chain.as_ref())) {
+            compiler.value(&text).unwrap_or_else(|error| panic!("{text}: {error}"));
+        }
+        compiler.finish()
+    }
+
+    fn random_sale(&mut self) -> Sale {
+        let random = &mut self.random;
+        let number = if random.random_ratio(1, 1500) { i64::MAX } else { random.random_range(-20..60) };
+        let mut sale = vec![
+            ("cents", Value::BigInt(number)),
+            ("price", Value::Decimal(Decimal::new(random.random_range(-300..300), 2))),
+            ("rate", Value::Float(number as f64 * -0.1)),
+            ("card", Value::Varchar(random.random_range(0..70).to_string().replace('0', "\0"))),
+            ("label", Value::from(*["ok", "ok", "bad", ""].choose(random).unwrap())),
+        ];
+        sale.retain(|_| random.random_ratio(9, 10));
+        sale
+    }
+
+    fn insert(&mut self, second: i64, mut sale: Sale) {
+        let partition = self.random.random_range(0..self.stores.len());
+        sale.extend([
+            ("owner", Value::BigInt(partition as i64)),
+            ("at", Value::Timestamp(NOW + second * SECOND)),
+        ]);
+        let row = self.policy.row("sales", &sale);
+        self.stores[partition].insert(self.policy.table("sales"), row.as_ref()).unwrap();
+        self.rows.push((partition, row));
+    }
+
+    fn insert_random(&mut self, second: i64) {
+        let sale = self.random_sale();
+        self.insert(second, sale);
+    }
+
+    /// Deletes a row and returns its second.
+    fn delete(&mut self, index: usize) -> i64 {
+        let ((partition, row), table) = (self.rows.remove(index), self.policy.table("sales"));
+        assert!(dynamic::delete_row(&mut self.stores[partition], table, row.as_ref()).unwrap());
+        (row.as_ref().integer(8, 8) - NOW) / SECOND
+    }
+
+    /// Commits all writes and moves the rows to disk.
+    fn flush(&mut self) {
+        let (tables, cache) = (&BTreeSet::from([self.policy.table("sales")]), &SegmentCache::new(1 << 20));
+        for (store, disk) in self.stores.iter_mut().zip(&mut self.disks) {
+            store.release_to(store.mark());
+            let flush = store.freeze().flush(FlushOptions { tables, bytes_min: 0, cache }, disk).unwrap();
+            assert!(store.install(flush) && store.is_tiered());
+        }
+    }
+
+    fn with_inputs<T>(&self, has_cache: bool, work: impl FnOnce(&Inputs<'_>) -> T) -> T {
+        let (stores, index) = (&Vec::from_iter(&self.stores), (self.stores.len() > 1).then_some(1));
+        let timeline = Timeline { stores, table: self.policy.table("sales"), index, key: &Value::BigInt(0) };
+        work(&Inputs { timeline, has_cache, visited: Cell::new(0) })
+    }
+
+    /// Returns the observations and the number of rows scanned. Asserts that they do not depend on the cache,
+    /// and that those within the scan limit equal a plain scan.
+    fn observe(&self, program: &Program, second: i64, sale: &Sale) -> (Vec<Observed>, usize) {
+        let (code, event, at_us) = (program.code(), &self.policy.event(sale), NOW + second * SECOND);
+        let observe =
+            |inputs: &Inputs<'_>| (program.observe(event, at_us, inputs).values, inputs.visited.get());
+        let [(found, visited), (uncached, _)] = [true, false].map(|cache| self.with_inputs(cache, observe));
+        for (query, node) in code.queries.iter().enumerate() {
+            let Node::Aggregate(index) = *code.node(*node) else { unreachable!() };
+            let text = program.source_text(code.info(*node).origin);
+            assert_eq!(found[query], uncached[query], "{text} at {second} for {sale:?}");
+            let expected: Observed = self.with_inputs(false, |inputs| {
+                let scope = Scope::new(code, event, at_us, &found, &inputs);
+                let mut state = AggregateState::new(&code.aggregates[index as usize], &scope).unwrap();
+                inputs.visit_history(0, 0, i64::MAX, |row| state.add(row));
+                state.finish().into()
+            });
+            if found[query] != Observed::ScanLimit || self.rows.len() <= program.scan_limit() {
+                assert_eq!(found[query], expected, "{text} at {second} for {sale:?}");
+            }
+        }
+        (found, visited)
+    }
+}
+
+const WINDOWS: &[&str] = &[
+    "",
+    ".within('100s')",
+    ".within('130s').older_than('20s')",
+    ".around('90s')",
+    ".this('hour')",
+    ".since(now - duration('70s'))",
+];
+
+const FILTERS: &[&str] = &[
+    "true",
+    "p.label == 'ok'",
+    "p.cents == 7",
+    "p.cents * 2 > 0",
+    "p.card != card",
+    "p.label == label",
+    "p.label == 'ok' && p.card != card",
+    "label == p.label && !(p.cents == cents)",
+    "p.cents > cents",
+    "cents * 2 >= p.cents + 1",
+    "p.cents >= cents - 9 && p.cents < cents + 9 && p.cents != cents",
+    "p.card < card",
+    "p.price <= price && cents > 0",
+    "p.rate >= rate",
+    "!given(card) || p.card != card",
+    "p.label == label || cents > 30",
+    "now - p.at >= duration('10s') && p.label == label",
+    "now - p.at < duration('80s')",
+    "p.at < now && p.at >= now - duration('90s')",
+    "p.cents == 7 && p.price + price > 0",
+    "p.card == card || p.cents == cents",
+];
+
+const REDUCERS: &[&str] = &[
+    ".size()",
+    ".exists(p, p.card == card)",
+    ".exists(p, p.label == 'none')",
+    ".all(p, p.cents <= cents + 50)",
+    ".all(p, p.label != card)",
+    ".map(p, p.card).distinct().size()",
+    ".map(p, p.cents).distinct().size()",
+    ".map(p, p.rate).distinct().size()",
+    ".map(p, p.cents).distinct().sum()",
+    ".map(p, p.cents).distinct().median()",
+    ".map(p, p.cents).distinct().first()",
+    ".sum(p, p.cents)",
+    ".sum(p, p.rate)",
+    ".avg(p, p.price)",
+    ".stddev(p, p.cents)",
+    ".stddev(p, p.price)",
+    ".stddev(p, p.rate)",
+    ".min(p, p.cents)",
+    ".max(p, p.cents)",
+    ".max(p, p.rate)",
+    ".min(p, p.card)",
+    ".max(p, p.at)",
+    ".percentile(p, p.cents, 95)",
+    ".median(p, p.rate)",
+    ".first().card",
+    ".last().cents",
+    ".first(p, p.price)",
+    ".last(p, p.card)",
+    ".recent(3).sum(p, p.cents)",
+    ".session('30s').size()",
+];
+
+#[test]
+fn hot_keys_match_a_plain_scan_under_random_changes() {
+    for seed in 0..4 {
+        let (mut fixture, random) =
+            (Fixture::new(1 + seed as usize % 3, seed), &mut SmallRng::seed_from_u64(seed));
+        let chains = Vec::from_iter(REDUCERS.iter().chain(REDUCERS).map(|reducer| {
+            let count = *[0, 1, 1, 1, 2].choose(random).unwrap();
+            let filters: String =
+                FILTERS.choose_multiple(random, count).map(|it| format!(".filter(p, {it})")).collect();
+            format!("{}{filters}{reducer}", WINDOWS.choose(random).unwrap())
+        }));
+        let program = fixture.program(&chains, [10_000, 150][seed as usize % 2]);
+        (-270..0).for_each(|row| fixture.insert_random(row / 2));
+        for now in -12..12 {
+            let (marks, rows) =
+                (Vec::from_iter(fixture.stores.iter().map(Store::mark)), fixture.rows.clone());
+            let relabeled = fixture.delete(random.random_range(0..rows.len()));
+            fixture.delete(0);
+            for second in [now, now, relabeled, now - random.random_range(0..150)] {
+                fixture.insert_random(second);
+            }
+            let sale = fixture.random_sale();
+            fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(random).unwrap(), &sale);
+            if random.random_ratio(1, 4) {
+                fixture.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+                fixture.rows = rows;
+            } else if random.random_ratio(1, 8) {
+                fixture.flush();
+            }
+        }
+    }
+}
+
+fn numbered_sale(number: i64) -> Sale {
+    let (card, rate) = (Value::Varchar(number.to_string()), Value::Float(number as f64 / 10.0));
+    let label = Value::from(if number == 5 { "bad" } else { "ok" });
+    vec![("cents", Value::BigInt(number)), ("card", card), ("rate", rate), ("label", label)]
+}
+
+#[test]
+fn a_hot_key_is_scanned_only_once() {
+    let chains = [
+        ".filter(p, p.label == label && p.card != card).map(p, p.card).distinct().size()",
+        ".filter(p, p.card != card).map(p, p.cents).distinct().size()",
+        ".filter(p, !given(price) || p.price != price).size()",
+        ".exists(p, p.card == card && now - p.at >= duration('1m'))",
+        ".all(p, p.cents < cents)",
+        ".min(p, p.cents)",
+        ".max(p, p.cents)",
+        ".avg(p, p.rate)",
+        ".stddev(p, p.cents)",
+        ".median(p, p.cents)",
+        ".first().card",
+        ".filter(p, p.label == 'bad').last().card",
+        // The event has no price.
+        ".exists(p, p.price == price)",
+        ".filter(p, p.label == 'none').exists(p, p.price == price)",
+        // These scan, but only the candidates.
+        ".filter(p, p.label == 'bad').exists(p, p.cents + cents < 0)",
+        ".filter(p, p.label == 'bad').recent(2).size()",
+    ];
+    for partitions in [1, 3] {
+        let mut fixture = Fixture::new(partitions, 0);
+        let program = fixture.program(&chains, 100);
+        (0..1000).for_each(|second| fixture.insert(second, numbered_sale(second)));
+        for second in [1000, 1003, 1001] {
+            let (found, visited) = fixture.observe(&program, second, &numbered_sale(second));
+            assert!(!found.contains(&Observed::ScanLimit));
+            assert!(second == 1000 || visited < 60, "{visited} rows");
+            fixture.insert(second, numbered_sale(second));
+            fixture.flush();
+        }
+    }
+}
+
+#[test]
+fn statistics_of_long_windows_are_accurate() {
+    let mut fixture = Fixture::new(1, 0);
+    (0..1000).for_each(|second| fixture.insert(second, numbered_sale(second)));
+    let deviation = (1000.0 * 1001.0 / 12.0_f64).sqrt();
+    for (chain, expected) in [
+        (".stddev(p, p.cents - 9000000000000000000)", deviation),
+        (".stddev(p, p.cents * 0.01)", deviation / 100.0),
+        (".stddev(p, p.rate - 70)", deviation / 10.0),
+        (".avg(p, -p.rate)", -49.95),
+        // These values have no fixed-point form.
+        (".sum(p, p.rate * 1e-30)", 49_950e-30),
+    ] {
+        let (found, _) = fixture.observe(&fixture.program(&[chain], 100), 1000, &Sale::new());
+        assert!(
+            matches!(found[0], Observed::Float(it) if (it / expected - 1.0).abs() < 1e-13),
+            "{chain}: {found:?}"
+        );
+    }
+}
+
+#[test]
+fn the_scan_limit_is_exact_and_ignores_the_order_of_ties() {
+    for (partitions, rows, seconds) in [(1, 200, 1), (1, 201, 1), (3, 200, 0), (3, 201, 0), (1, 900, 0)] {
+        let mut fixture = Fixture::new(partitions, 0);
+        (0..rows).for_each(|number| fixture.insert(number * seconds, numbered_sale(number)));
+        let observe =
+            |chain| fixture.observe(&fixture.program(&[chain], 200), rows, &numbered_sale(rows - 1));
+        let (found, visited) = observe(".sum(p, p.cents + cents)");
+        assert_eq!(found[0] == Observed::ScanLimit, rows > 200);
+        assert!(visited < 400, "{visited} rows");
+        let (found, _) = observe(".exists(p, p.cents == cents || p.card == card)");
+        assert_eq!(
+            found[0],
+            if rows > 200 && seconds == 0 { Observed::ScanLimit } else { Observed::Bool(true) }
+        );
+        assert_eq!(observe(".recent(300).size()").0, [Observed::Integer(rows.min(300))]);
+    }
+}
+
+#[test]
+fn nested_scans_share_a_larger_limit() {
+    for (rows, expected) in
+        [(141, Observed::Bool(false)), (142, Observed::ScanLimit), (900, Observed::ScanLimit)]
+    {
+        let mut fixture = Fixture::new(1, 0);
+        (0..rows).for_each(|number| fixture.insert(number, numbered_sale(number)));
+        let program = fixture.program(&[".exists(a, key.sales.exists(b, a.cents + b.cents < 0))"], 200);
+        assert_eq!(fixture.observe(&program, rows, &Sale::new()).0, [expected]);
+    }
+}
+
+/// A summary that counts its changes and claims a fixed size.
+#[derive(Debug)]
+struct Probe(Arc<AtomicUsize>, usize);
+
+impl Summary for Probe {
+    fn change(&mut self, _: RowRef<'_>, _: i64) {
+        self.0.fetch_add(1, Relaxed);
+    }
+
+    fn bytes(&self) -> usize {
+        self.1
+    }
+}
+
+#[test]
+fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
+    const BYTES: u64 = 1 << 24;
+    let (mut fixture, changes) = (Fixture::new(2, 0), Arc::new(AtomicUsize::new(0)));
+    (0..1000).for_each(|second| fixture.insert(second, Sale::new()));
+    let slide = |fixture: &Fixture, second: i64| {
+        let span = (NOW + (second - 50) * SECOND, NOW + second * SECOND);
+        let create = || Probe(changes.clone(), BYTES as usize);
+        let rows = fixture.with_inputs(true, |it| it.timeline.summarize(1, span, create, |_, rows| rows))?;
+        assert_eq!(rows, 50);
+        Some(changes.swap(0, Relaxed))
+    };
+    let work = [900, 901, 901, 898, 100, 899, 100, 100, 100, 100].map(|second| slide(&fixture, second));
+    assert_eq!(work, [Some(50), Some(2), Some(0), Some(6), None, Some(2), None, None, None, Some(50)]);
+    let bytes = |it: &Fixture| it.stores[0].memory()[usize::from(it.policy.table("sales"))].index_bytes;
+    assert!(bytes(&fixture) > BYTES);
+    (1000..30_000).for_each(|second| fixture.insert(second, Sale::new()));
+    assert!(bytes(&fixture) < BYTES);
+    assert_eq!(slide(&fixture, 100), Some(50));
+}
