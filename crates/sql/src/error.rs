@@ -6,6 +6,7 @@ use tollgate_schema::{
     ddl::Position,
     value::{ArithmeticError, ConvertError},
 };
+use tollgate_storage::tier::DiskError;
 
 /// An error from parsing, planning or executing a statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub enum ErrorKind {
     Constraint(Constraint),
     /// The statement exceeds a size or resource limit.
     Limit,
-    /// Other requests hold the memory that the statement needs, so a retry may succeed.
+    /// Other requests hold the memory that the statement needs, or a disk read failed. A retry may succeed.
     Busy,
     /// The statement timed out or was canceled.
     Cancellation,
@@ -93,6 +94,12 @@ impl fmt::Display for SqlError {
 }
 
 impl std::error::Error for SqlError {}
+
+impl From<DiskError> for SqlError {
+    fn from(error: DiskError) -> SqlError {
+        SqlError::new(ErrorKind::Busy, error.to_string())
+    }
+}
 
 impl From<ConvertError> for SqlError {
     fn from(error: ConvertError) -> SqlError {

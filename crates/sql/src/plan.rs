@@ -136,6 +136,8 @@ pub(crate) struct Scan {
     pub(crate) hides_order: bool,
     pub(crate) placement: Placement,
     pub(crate) access: Access,
+    /// A lookup by constants that replaces a full scan if a read snapshot has rows on disk.
+    pub(crate) disk_access: Option<Box<Access>>,
     /// Range conditions on integer and timestamp columns. They are tested first, directly on the stored row.
     pub(crate) ranges: Vec<(Load, RangeInclusive<i64>)>,
     pub(crate) conditions: Vec<Expr>,

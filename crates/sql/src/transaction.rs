@@ -11,11 +11,13 @@ use crate::{
     plan::{Path, Placement},
     write::{Action, Change, FoundRow},
 };
+use std::collections::BTreeMap;
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     ring::Ring,
+    row::RowRef,
 };
-use tollgate_storage::{PageNumber, ReadSnapshot, Store, TablePages};
+use tollgate_storage::{PageNumber, ReadSnapshot, Store, tier::TableReader};
 
 /// Extra rows collected beyond a LIMIT, to replace matches that are modified concurrently.
 const SPARE_ROWS: usize = 1_000;
@@ -31,10 +33,35 @@ pub struct Transaction {
 /// The rows of one partition that a statement will modify, as they were when matched.
 #[derive(Default)]
 struct MatchedRows {
-    rows: Vec<(PageNumber, FoundRow)>,
+    /// The rows, each with its page unless it is on disk.
+    rows: Vec<(Option<PageNumber>, FoundRow)>,
     bytes: usize,
     /// Whether more rows may match, because the search stopped after LIMIT rows plus a margin.
     is_truncated: bool,
+}
+
+impl MatchedRows {
+    /// Removes the rows that may have changed since `before`.
+    fn retain_unchanged(&mut self, now: TableReader<'_>, before: TableReader<'_>) {
+        // A history table can have several equal rows.
+        let mut deleted = BTreeMap::<_, usize>::new();
+        if self.rows.iter().any(|(page, _)| page.is_none()) {
+            for row in now.deleted_disk_rows(before) {
+                *deleted.entry((row.fixed, row.tail)).or_default() += 1;
+            }
+        }
+        self.rows.retain(|(page, FoundRow { change, .. })| match page {
+            Some(page) => now.memory_pages().is_unchanged_since(before.memory_pages(), *page),
+            None if deleted.is_empty() => true,
+            None => match deleted.get_mut(&(change.old.fixed.clone(), change.old.tail.clone())) {
+                Some(0) | None => true,
+                Some(count) => {
+                    *count -= 1;
+                    false
+                }
+            },
+        });
+    }
 }
 
 /// The state of one statement's table scan.
@@ -59,6 +86,10 @@ impl Transaction {
             PartitionScope::None | PartitionScope::Any => Some(0),
             PartitionScope::All => None,
         };
+        // Writes to entity copies would restart the transaction, but prescanned rows can be used only once.
+        let may_restart = writes.iter().any(|write| catalog.copies_of(write.table).next().is_some());
+        let is_prescanned = writes.iter().any(|write| prescannable_change(write).is_some());
+        let single_partition = single_partition.filter(|_| !(may_restart && is_prescanned));
         Transaction {
             statements: writes.into_iter().map(|write| (write, Vec::new())).collect(),
             single_partition,
@@ -93,7 +124,7 @@ impl Transaction {
             let mut search = Search::new(write, change, snapshots[0].catalog(), environment)?;
             search.update(
                 matched,
-                snapshots.iter().map(|snapshot| snapshot.pages(write.table)),
+                snapshots.iter().map(|snapshot| snapshot.reader(write.table)),
                 &self.snapshots,
             )?;
             rows_scanned += search.rows_scanned;
@@ -105,7 +136,8 @@ impl Transaction {
         Ok(rows_scanned)
     }
 
-    /// Executes the transaction and returns the number of rows affected by each statement. Call it only once.
+    /// Executes the transaction and returns the number of rows affected by each statement. If the
+    /// transaction needs a prescan, call this only once.
     ///
     /// # Errors
     ///
@@ -118,8 +150,16 @@ impl Transaction {
                 counts.push(write.run(stores, environment, &mut size)?);
                 continue;
             };
+            let was_flushed = |(store, before): (&&mut Store, &ReadSnapshot)| {
+                store.has_disk_rows(write.table)
+                    && !store.reader(write.table).is_same_generation(before.reader(write.table))
+            };
+            if stores.iter().zip(&self.snapshots).any(was_flushed) {
+                let message = "rows moved to disk during the table scan; retry the statement";
+                return Err(SqlError::new(ErrorKind::Conflict, message));
+            }
             let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
-            search.update(matched, stores.iter().map(|store| store.pages(write.table)), &self.snapshots)?;
+            search.update(matched, stores.iter().map(|store| store.reader(write.table)), &self.snapshots)?;
             let (limit, is_truncated) =
                 (search.limit.unwrap_or(usize::MAX), matched.iter().any(|matched| matched.is_truncated));
             let mut rows: Vec<FoundRow> =
@@ -165,7 +205,7 @@ impl<'s, 'c> Search<'s, 'c> {
     fn update<'p>(
         &mut self,
         matched: &mut Vec<MatchedRows>,
-        now: impl ExactSizeIterator<Item = TablePages<'p>>,
+        now: impl ExactSizeIterator<Item = TableReader<'p>>,
         before: &[ReadSnapshot],
     ) -> Result<()> {
         let is_replicated = matches!(self.change.scan.placement, Placement::Replicated);
@@ -176,7 +216,7 @@ impl<'s, 'c> Search<'s, 'c> {
                 partition,
                 matched,
                 now,
-                before.get(partition).map(|snapshot| snapshot.pages(self.write.table)),
+                before.get(partition).map(|snapshot| snapshot.reader(self.write.table)),
             )?;
             (size.rows, size.bytes) = (size.rows + matched.rows.len(), size.bytes + matched.bytes);
         }
@@ -187,17 +227,21 @@ impl<'s, 'c> Search<'s, 'c> {
         &mut self,
         partition: usize,
         matched: &mut MatchedRows,
-        now: TablePages<'_>,
-        before: Option<TablePages<'_>>,
+        now: TableReader<'_>,
+        before: Option<TableReader<'_>>,
     ) -> Result<()> {
-        matched.rows.retain(|(page, _)| before.is_some_and(|before| now.is_unchanged_since(before, *page)));
+        let before = before.filter(|before| now.is_same_generation(*before));
+        match before {
+            Some(before) => matched.retain_unchanged(now, before),
+            None => *matched = MatchedRows::default(),
+        }
         matched.bytes = matched.rows.iter().map(|(_, row)| row.bytes()).sum();
         let rows_max = self
             .limit
             .filter(|_| self.change.order.is_empty())
             .map_or(usize::MAX, |limit| limit.saturating_add(SPARE_ROWS));
         // `Err(None)` stops the scan once enough rows have matched.
-        let scan_result = now.visit_changed(before, &mut |page, row| {
+        let mut visit = |page, row: RowRef<'_>| {
             self.rows_scanned += 1;
             if matched.rows.len() >= rows_max {
                 matched.is_truncated = true;
@@ -215,7 +259,14 @@ impl<'s, 'c> Search<'s, 'c> {
                 self.write.check(ChangeSize { rows, bytes: matched.bytes }, self.table)?;
             }
             Ok(())
-        });
+        };
+        let pages_before = before.map(TableReader::memory_pages);
+        let mut scan_result =
+            now.memory_pages().visit_changed(pages_before, &mut |page, row| visit(Some(page), row));
+        // Only a flush adds rows on disk. An updated row returns to memory.
+        if before.is_none() && scan_result.is_ok() {
+            scan_result = now.disk_rows().try_for_each(|row| visit(None, row.row()));
+        }
         scan_result.err().flatten().map_or(Ok(()), Err)
     }
 }

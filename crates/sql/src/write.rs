@@ -86,7 +86,7 @@ pub(crate) struct FoundRow {
     id: Option<RowId>,
     /// Values of the ORDER BY keys.
     order: Vec<Datum>,
-    change: RowChange,
+    pub(crate) change: RowChange,
 }
 
 impl FoundRow {

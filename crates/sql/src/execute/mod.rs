@@ -5,6 +5,7 @@
 
 mod aggregate;
 mod columns;
+mod disk;
 mod evaluate;
 mod masked;
 mod partitions;

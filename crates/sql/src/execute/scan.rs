@@ -1,9 +1,9 @@
 //! Table access by key, by index or by full scan, and decoding of stored columns into slots.
 //!
-//! Within the executor, only this module, `columns` and `summary` depend on the storage format.
+//! Within the executor, only this module, `columns`, `disk` and `summary` depend on the storage format.
 
 use super::{
-    Context, Flow, Partitions, Reservation, SnapshotSource, columns::retain_in_ranges, row_set::RowSet,
+    Context, Flow, Partitions, Reservation, SnapshotSource, columns::retain_in_ranges, disk, row_set::RowSet,
     summary::PartialGroups, try_flow,
 };
 use crate::{
@@ -12,7 +12,7 @@ use crate::{
     cast::arithmetic,
     error::Result,
     expression::Expr,
-    plan::{Load, Path, Placement, Scan},
+    plan::{Access, Load, Path, Placement, Scan},
 };
 use std::ops::{Bound, Range};
 use tollgate_schema::{
@@ -23,7 +23,10 @@ use tollgate_schema::{
     types::Type,
     value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
 };
-use tollgate_storage::{RowCow, RowId, SliceCursor, Store, key};
+use tollgate_storage::{
+    RowCow, RowId, SliceCursor, Store, key,
+    tier::{Direction, RowStream},
+};
 
 /// A reference to a stored row and its location.
 #[derive(Clone, Copy)]
@@ -133,7 +136,7 @@ pub(crate) fn partition_of(key: &Datum, ring: &Ring) -> Option<u16> {
 
 /// Appends the key encoding of `datum`. Returns `false` if no value of `column_type` can equal it.
 #[inline]
-fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
+pub(super) fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
     let mut push_fixed = |bytes: &[u8]| {
         key.extend_from_slice(bytes);
         let start = key.len() - bytes.len();
@@ -152,6 +155,32 @@ fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> bool {
         _ => return false,
     }
     true
+}
+
+/// The values and types of [`Access::from`] and [`Access::to`].
+type Bounds = [Option<(Datum, Type)>; 2];
+
+impl Access {
+    pub(super) fn bounds(&self, context: &mut Context<'_>) -> Result<Bounds> {
+        let mut bound = |bound: &Option<(Expr, Type)>| {
+            bound
+                .as_ref()
+                .map(|(expr, column_type)| expr.value(context).map(|value| (value, *column_type)))
+                .transpose()
+        };
+        Ok([bound(&self.from)?, bound(&self.to)?])
+    }
+}
+
+/// Returns the index range for a key prefix and bounds on the next column, or `None` if it is empty.
+pub(super) fn index_bounds(key: &[u8], bounds: &Bounds) -> Option<[Bound<Vec<u8>>; 2]> {
+    let [from, to] = bounds.each_ref().map(|bound| {
+        let mut key = key.to_vec();
+        bound.iter().for_each(|(value, column_type)| _ = push_key(value, *column_type, &mut key));
+        key
+    });
+    (from <= to || from.starts_with(&to))
+        .then(|| [from, to].map(|key| if key.is_empty() { Bound::Unbounded } else { Bound::Included(key) }))
 }
 
 impl Scan {
@@ -328,7 +357,7 @@ impl Scan {
         };
         let view = match context.partitions {
             Partitions::Stores(stores) if is_table => {
-                let pages = stores[partition].pages(self.table);
+                let pages = stores[partition].reader(self.table);
                 return self.scan_pages(
                     |consume| pages.visit(&mut |rows| consume(rows)),
                     context,
@@ -336,7 +365,7 @@ impl Scan {
                 );
             }
             Partitions::Stores(stores) => {
-                return scan_rows(stores[partition].scan(self.table), context, &mut visit);
+                return scan_rows(stores[partition].stream_rows(self.table), context, &mut visit);
             }
             Partitions::Snapshots(snapshots) => snapshots[partition],
             Partitions::Sequential(source) => {
@@ -350,14 +379,18 @@ impl Scan {
                 }
             }
         };
-        if is_table {
+        if let Some(access) = self.disk_access.as_ref().filter(|_| is_table && view.has_disk_rows(self.table))
+        {
+            let rows = disk::rows(view.reader(self.table), access, context)?;
+            self.scan_pages(|consume| visit_batches(rows, consume), context, &mut visit)
+        } else if is_table {
             self.scan_pages(
-                |consume| view.pages(self.table).visit(&mut |rows| consume(rows)),
+                |consume| view.reader(self.table).visit(&mut |rows| consume(rows)),
                 context,
                 &mut visit,
             )
         } else {
-            scan_rows(view.scan(self.table), context, &mut visit)
+            scan_rows(view.stream_rows(self.table), context, &mut visit)
         }
     }
 
@@ -453,34 +486,21 @@ impl Scan {
 
     /// Returns the rows for a view group, a history key or an index prefix. A bound outside the range of the
     /// column type is ignored here and enforced by the scan's conditions.
-    fn rows_of<'s>(
-        &self,
-        store: &'s Store,
-        key: &[u8],
-        context: &mut Context<'_>,
-    ) -> Result<Box<dyn Iterator<Item = RowCow<'s>> + 's>> {
-        let mut bound = |bound: &Option<(Expr, Type)>| {
-            bound
-                .as_ref()
-                .map(|(expr, column_type)| expr.value(context).map(|value| (value, *column_type)))
-                .transpose()
-        };
-        let (from, to) = (bound(&self.access.from)?, bound(&self.access.to)?);
+    fn rows_of<'s>(&self, store: &'s Store, key: &[u8], context: &mut Context<'_>) -> Result<RowStream<'s>> {
+        let bounds = self.access.bounds(context)?;
         Ok(match (self.access.path, &store.catalog().table(self.table).kind) {
             (Path::Index(index), _) => {
-                let [from, to] = [from, to].map(|bound| {
-                    let mut key = key.to_vec();
-                    bound.inspect(|(value, column_type)| _ = push_key(value, *column_type, &mut key));
-                    key
-                });
-                let [lower, upper] = [&from, &to]
-                    .map(|key| if key.is_empty() { Bound::Unbounded } else { Bound::Included(&key[..]) });
-                if from > to && !from.starts_with(&to) {
+                let Some(bounds) = index_bounds(key, &bounds) else {
                     return Ok(Box::new(std::iter::empty()));
+                };
+                let [from, to] = bounds.each_ref().map(|bound| bound.as_ref().map(Vec::as_slice));
+                match store.has_disk_rows(self.table) {
+                    true => store.reader(self.table).index_range(index, from, to, Direction::Forward),
+                    false => Box::new(store.index_range(self.table, index, from, to).map(RowCow::Stored)),
                 }
-                Box::new(store.index_range(self.table, index, lower, upper).map(RowCow::Stored))
             }
             (_, TableKind::Table(TableOrganization::History { time, .. })) => {
+                let [from, to] = bounds;
                 let (time, from) = (self.columns[*time], from.map_or(Datum::Null, |(value, _)| value));
                 let rows = store
                     .history_bytes(self.table, key)
@@ -559,6 +579,16 @@ fn visit_slices(
         let slice = source.freeze_slice(partition, cursor).map_err(Err)?;
         slice.visit(&mut |rows| consume(rows))?;
         next = slice.next;
+    }
+    Ok(())
+}
+
+/// Passes `rows` to `consume` in batches.
+fn visit_batches(mut rows: RowStream<'_>, consume: PageConsumer<'_>) -> ScanResult {
+    const BATCH_ROWS: usize = 64;
+    while let Some(first) = rows.next() {
+        let batch = Vec::from_iter([first].into_iter().chain(rows.by_ref().take(BATCH_ROWS - 1)));
+        consume(&mut batch.iter().map(RowCow::row).collect())?;
     }
     Ok(())
 }

@@ -261,6 +261,7 @@ impl Optimizer<'_> {
         // Either order could reveal information about a masked column.
         scan.hides_order |= scan.mask.is_some() && matches!(access.path, Path::Index(_));
         scan.access = access;
+        scan.disk_access = if self.has_indexes { None } else { disk_access(scan, table, &conditions) };
         let rest = conditions.into_iter().enumerate().filter(|(position, _)| !satisfied.contains(position));
         for (_, condition) in rest {
             match range_of(scan, &condition) {
@@ -274,16 +275,38 @@ impl Optimizer<'_> {
     fn access(&self, scan: &Scan, conditions: &[Expr]) -> (Access, Vec<usize>) {
         let table = self.catalog.table(scan.table);
         let restrictions = if self.has_indexes { restrictions(scan, conditions) } else { Vec::new() };
-        let accesses = paths(table)
-            .into_iter()
-            .filter_map(|(path, columns)| access_by(path, &columns, table, &restrictions));
-        // Prefer an index to the history key only if the index uses more keys or bounds.
-        let best = accesses.min_by_key(|(access, _)| {
-            let bounds = usize::from(access.from.is_some()) + usize::from(access.to.is_some());
-            (access.path.min(Path::History), std::cmp::Reverse((access.keys.len(), bounds)), access.path)
-        });
-        best.unwrap_or((Access::FULL_SCAN, Vec::new()))
+        best_access(table, &restrictions, |_| true).unwrap_or((Access::FULL_SCAN, Vec::new()))
     }
+}
+
+/// Returns the value of [`Scan::disk_access`].
+fn disk_access(scan: &Scan, table: &TableDef, conditions: &[Expr]) -> Option<Box<Access>> {
+    fn is_constant(expr: &Expr) -> bool {
+        !matches!(expr, Expr::Slot(_) | Expr::Subquery(..) | Expr::InSubquery(..))
+            && expr.operands().iter().all(is_constant)
+    }
+    let mut restrictions = restrictions(scan, conditions);
+    restrictions.retain(|restriction| is_constant(&restriction.other));
+    let is_usable = |access: &Access| match access.path {
+        // The order of an index could reveal masked values. Each index lookup scans the rows in memory.
+        Path::Index(_) => scan.mask.is_none() && access.list.is_none(),
+        path => path != Path::Group,
+    };
+    best_access(table, &restrictions, is_usable).map(|(access, _)| Box::new(access))
+}
+
+fn best_access(
+    table: &TableDef,
+    restrictions: &[Restriction<'_>],
+    is_usable: impl Fn(&Access) -> bool,
+) -> Option<(Access, Vec<usize>)> {
+    let accesses =
+        paths(table).into_iter().filter_map(|(path, columns)| access_by(path, &columns, table, restrictions));
+    // Prefer an index to the history key only if the index uses more keys or bounds.
+    accesses.filter(|(access, _)| is_usable(access)).min_by_key(|(access, _)| {
+        let bounds = usize::from(access.from.is_some()) + usize::from(access.to.is_some());
+        (access.path.min(Path::History), std::cmp::Reverse((access.keys.len(), bounds)), access.path)
+    })
 }
 
 /// Splits `conditions` into those that do not read `slots` and those that do.

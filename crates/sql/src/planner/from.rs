@@ -330,6 +330,7 @@ impl<'a> Planner<'a> {
                 hides_order: self.context.masks_personal && has_personal_order(catalog, id),
                 placement,
                 access: Access::FULL_SCAN,
+                disk_access: None,
                 ranges,
                 conditions,
                 summary: None,

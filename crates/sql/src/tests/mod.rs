@@ -19,7 +19,7 @@ mod views;
 use crate::*;
 use std::{fmt::Write as _, path::Path, sync::Arc};
 use tollgate_schema::{catalog::Catalog, ddl, ring::Ring};
-use tollgate_storage::{HistorySlice, ReadSnapshot, Scope, SliceCursor, Store};
+use tollgate_storage::{HistorySlice, ReadSnapshot, Scope, SliceCursor, Store, tier};
 
 /// 2024-05-06 07:08:09.
 const NOW_US: i64 = 1_714_979_289_000_000;
@@ -29,6 +29,14 @@ pub(crate) fn environment<'a>(
     watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
 ) -> Environment<'a> {
     Environment { parameters: &[], now_us: NOW_US, ring: Some(ring), memory_bytes: 4 << 20, watch }
+}
+
+/// Moves the rows of all eligible tables to a new disk.
+pub(crate) fn flush(store: &mut Store) {
+    let tables = &(0..).take(store.catalog().tables.len()).collect();
+    let options = tier::FlushOptions { tables, bytes_min: 0, cache: &tier::SegmentCache::new(1_000) };
+    store.release_to(store.mark());
+    assert!(store.install(store.freeze().flush(options, &mut tier::MemoryDisk::default()).unwrap()));
 }
 
 struct Database {

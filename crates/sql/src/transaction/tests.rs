@@ -3,7 +3,10 @@
 
 use super::Transaction;
 use crate::{
-    Environment, PlanContext, Script, Statement, limits::CHANGED_ROWS_MAX, plan, tests::environment,
+    Environment, PlanContext, Script, Statement,
+    limits::CHANGED_ROWS_MAX,
+    plan,
+    tests::{environment, flush},
 };
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, sync::Arc};
@@ -171,6 +174,9 @@ impl Fixture {
         let text = texts.join("; ");
         let mut transaction = self.plan(&text);
         for _ in 0..random.random_range(0..3) {
+            if depth == 0 && random.random_ratio(1, 10) {
+                self.stores.iter_mut().for_each(flush);
+            }
             self.prescan(&mut transaction);
             for _ in 0..if depth == 0 { random.random_range(0..3) } else { 0 } {
                 self.step(random, depth + 1);

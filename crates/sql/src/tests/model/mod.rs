@@ -155,6 +155,9 @@ fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
     schema.theirs.iter().for_each(|statement| drop(sqlite.run(statement)));
     let (mut pair, mut rows) = (Pair { ours: Database::new(&ddl, partitions), theirs: sqlite }, [0; 3]);
     for number in 0..STATEMENTS_PER_SEED {
+        if seed % 2 == 1 && number % 16 == 15 {
+            pair.ours.stores.iter_mut().for_each(super::flush);
+        }
         let is_change = number < INITIAL_WRITES || generator.one_in(5);
         let outcome = if is_change {
             let at = generator.below(rows.len());
