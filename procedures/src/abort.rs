@@ -24,6 +24,9 @@ pub enum Abort {
     /// The transaction was canceled because it ran for too long.
     #[error("{0}")]
     Interrupted(String),
+    /// Stored data could not be read. A retry may succeed.
+    #[error("{0}")]
+    Unavailable(String),
     /// A bug in the procedure, such as a panic or an arithmetic overflow.
     #[error("internal error: {0}")]
     Internal(String),

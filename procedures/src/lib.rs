@@ -1,7 +1,7 @@
 //! The stored procedure API, and the procedures that every server provides.
 //!
 //! A [`Procedure`] has a name, typed [`parameter`]s and a function. The function accesses one partition
-//! through [`Tx`] or all of them through [`MultiTx`]. It returns [`results`], or an [`Abort`] that rolls the
+//! through [`Tx`] or several through [`MultiTx`]. It returns [`results`], or an [`Abort`] that rolls the
 //! transaction back. See `procedures/metro` for a complete example, and `procedures/packs` for rules that
 //! need no Rust.
 //!
@@ -21,6 +21,7 @@ pub mod interrupt;
 pub mod json;
 pub mod loaders;
 pub mod parameter;
+pub mod partitions;
 pub mod procedure;
 pub mod results;
 pub mod sql;
@@ -29,6 +30,7 @@ pub mod tasks;
 pub mod transaction;
 
 pub use abort::Abort;
+pub use partitions::{Footprint, PartitionSet};
 pub use procedure::{Kind, Procedure};
 pub use results::{Results, ToResults};
 pub use tollgate_schema as schema;

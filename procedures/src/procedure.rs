@@ -10,10 +10,14 @@
 use crate::{
     abort::Abort,
     parameter::{FromParameter, Parameter, ParameterError},
+    partitions::Footprint,
     results::{Results, ToResults},
     transaction::{MultiTx, RULES_MAX, Tx},
 };
-use tollgate_schema::codec::params::{ParamError, ParamReader};
+use tollgate_schema::{
+    codec::params::{ParamError, ParamReader},
+    ring::Ring,
+};
 
 /// The partitioning of a procedure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,13 +29,14 @@ pub enum Kind {
     Directed,
     /// Runs in any single partition, because it only reads replicated tables.
     Anywhere,
-    /// Runs in all partitions, one such transaction at a time. It must write each row to its own partition
+    /// Runs in all partitions, or in those of its [`Footprint`]. It must write each row to its own partition
     /// and replicated rows to every partition.
     Multi,
 }
 
 type SingleCode = Box<dyn Fn(&mut Tx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
 type MultiCode = Box<dyn Fn(&mut MultiTx<'_>, &[u8], &mut Results<'_>) -> Result<(), Abort> + Send + Sync>;
+type FootprintCode = Box<dyn Fn(&Ring, &[u8]) -> Option<Footprint> + Send + Sync>;
 
 /// The type-erased code of a procedure, which receives the encoded parameter set.
 pub enum Code {
@@ -65,6 +70,8 @@ pub struct Procedure {
     pub reads_strings: bool,
     /// The rule names. Rule `n` corresponds to bit `n` of [`Decision::hits`](crate::transaction::Decision).
     pub rules: Vec<String>,
+    /// See [`Procedure::with_footprint`].
+    pub footprint: Option<FootprintCode>,
     pub code: Code,
 }
 
@@ -84,6 +91,7 @@ impl Procedure {
             reads_tables: Vec::new(),
             reads_strings: false,
             rules: Vec::new(),
+            footprint: None,
             code,
         }
     }
@@ -136,6 +144,16 @@ impl Procedure {
     /// first four are used. This hint affects performance but not results.
     pub fn touching<const N: usize>(mut self, tables: [&str; N]) -> Procedure {
         self.reads_tables = tables.map(str::to_string).to_vec();
+        self
+    }
+
+    /// Sets the function that computes a call's [`Footprint`] from its encoded parameters. If it returns
+    /// `None`, a multi-partition call locks all partitions. It runs on a network thread, so it must be fast.
+    pub fn with_footprint(
+        mut self,
+        footprint: impl Fn(&Ring, &[u8]) -> Option<Footprint> + Send + Sync + 'static,
+    ) -> Procedure {
+        self.footprint = Some(Box::new(footprint));
         self
     }
 

@@ -51,8 +51,9 @@ system_call! {
 
 /// A one-off transaction.
 pub trait Task: Send {
-    /// Runs the task and returns the number of rows changed by each statement. It is called at most once.
-    /// `stores` holds the target partitions in order.
+    /// Runs the task and returns the number of rows changed by each statement. `stores` holds the target
+    /// partitions in order. A single-partition task is rolled back and runs again if its writes reach an
+    /// entity copy in another partition.
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort>;
 }
 
@@ -77,7 +78,7 @@ pub struct Ticket<'a> {
 }
 
 impl Tasks {
-    /// Registers a task until it runs or the ticket is dropped.
+    /// Registers a task until the ticket is dropped.
     pub fn put(&self, task: impl Task + 'static) -> Ticket<'_> {
         let task: Shared = Arc::new(Mutex::new(task));
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -88,9 +89,9 @@ impl Tasks {
     }
 
     fn run(&self, number: i64, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.remove(&number);
+        let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.get(&number).cloned();
         let task = waiting.ok_or_else(|| Abort::Internal(format!("unknown task {number}")))?;
-        // The lock is uncontended. Poisoning is harmless because a task never runs twice.
+        // The lock is uncontended. Poisoning is harmless because a task that panicked is not restarted.
         task.lock().unwrap_or_else(PoisonError::into_inner).run(stores)
     }
 }
@@ -109,7 +110,6 @@ impl Ticket<'_> {
 
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
-        // The task is still registered if admission control rejected the call.
         self.tasks.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.remove(&self.number);
     }
 }

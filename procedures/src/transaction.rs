@@ -3,6 +3,7 @@
 use crate::{
     abort::Abort,
     interrupt::{Checkpoint, Interrupt, NEVER},
+    partitions::{PartitionSet, restart_with},
 };
 use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
 use tollgate_storage::{Store, WriteError, typed::Access};
@@ -172,10 +173,12 @@ impl Access for Tx<'_> {
     }
 }
 
-/// A multi-partition transaction.
+/// A multi-partition transaction. If it accesses a partition that it does not hold, it is rolled back and
+/// restarted with that partition.
 pub struct MultiTx<'a> {
-    /// The stores, indexed by partition.
+    /// The stores of the `held` partitions, in ascending order.
     stores: Vec<&'a mut Store>,
+    held: PartitionSet,
     ring: &'a Ring,
     tables: &'a [TableId],
     now_us: i64,
@@ -195,8 +198,36 @@ impl<'a> MultiTx<'a> {
         seed: u64,
     ) -> MultiTx<'a> {
         assert!(!stores.is_empty(), "a node has at least one partition");
-        let decision = Decision::default();
-        MultiTx { stores, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
+        let (held, decision) = (PartitionSet::all(stores.len() as u16), Decision::default());
+        MultiTx { stores, held, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
+    }
+
+    /// Declares that the stores are those of the `held` partitions, in ascending order.
+    pub fn holding(self, held: PartitionSet) -> MultiTx<'a> {
+        assert_eq!(held.len(), self.stores.len(), "expected one store per held partition");
+        MultiTx { held, ..self }
+    }
+
+    /// Returns the partitions that the transaction holds.
+    pub fn held(&self) -> PartitionSet {
+        self.held
+    }
+
+    /// Returns the stores of the held partitions, in ascending order.
+    pub fn held_stores(&mut self) -> &mut [&'a mut Store] {
+        &mut self.stores
+    }
+
+    /// Restarts the transaction unless it holds `partitions`.
+    pub fn require(&self, partitions: PartitionSet) {
+        if !partitions.is_subset(self.held) {
+            restart_with(partitions);
+        }
+    }
+
+    /// Restarts the transaction unless it holds all partitions.
+    pub fn require_all(&self) {
+        self.require(PartitionSet::all(self.ring.partitions()));
     }
 
     /// Makes the transaction cancelable. See [`Tx::interrupted_by`].
@@ -209,8 +240,9 @@ impl<'a> MultiTx<'a> {
         self.decision
     }
 
+    /// Returns the number of partitions in the database.
     pub fn partitions(&self) -> usize {
-        self.stores.len()
+        self.ring.partitions().into()
     }
 
     pub fn now_us(&self) -> i64 {
@@ -229,12 +261,16 @@ impl<'a> MultiTx<'a> {
 
     /// Returns the stores of all partitions.
     pub fn stores(&mut self) -> &mut [&'a mut Store] {
+        self.require_all();
         &mut self.stores
     }
 
     /// Returns a handle to one partition.
     pub fn partition(&mut self, partition: usize) -> Tx<'_> {
-        let tx = Tx::new(self.stores[partition], self.tables, self.now_us, self.seed).in_partition(partition);
+        assert!(partition < self.partitions(), "partition {partition} does not exist");
+        let id = partition as u16;
+        let position = self.held.position(id).unwrap_or_else(|| restart_with(PartitionSet::one(id)));
+        let tx = Tx::new(self.stores[position], self.tables, self.now_us, self.seed).in_partition(partition);
         tx.interrupted_by(self.interrupt, self.number)
     }
 
@@ -261,6 +297,7 @@ impl<'a> MultiTx<'a> {
         &mut self,
         mut change: impl FnMut(&mut Tx<'_>) -> Result<R, WriteError>,
     ) -> Result<R, Abort> {
+        self.require_all();
         let mut last = None;
         for partition in 0..self.partitions() {
             last = Some(change(&mut self.partition(partition))?);

@@ -11,7 +11,7 @@ use tollgate_procedures::{
 };
 use tollgate_rules::{deploy::deployments::StoredRuleset, model::DecisionId};
 use tollgate_schema::{catalog::TableId, row::RowRef, types::Type};
-use tollgate_storage::{Store, key, typed::Access};
+use tollgate_storage::{Store, key, tier::Direction, typed::Access};
 
 system_call! {
     /// Returns the decision with this ID, if it is in the partition.
@@ -92,37 +92,25 @@ pub(crate) fn decisions_in_range(
     table: TableId,
     times_us: Range<i64>,
 ) -> impl Iterator<Item = TollgateDecisionsRef<'_>> {
-    let [from, to] = [times_us.start, times_us.end].map(|time_us| {
-        let mut bound = Vec::new();
-        key::push_integer(time_us, Type::Timestamp, &mut bound);
-        bound
-    });
+    let [from, to] = [times_us.start, times_us.end].map(time_key);
     let rows = store.index_range(table, BY_TIME, Bound::Included(&from), Bound::Excluded(&to));
     rows.map(TollgateDecisionsRef::from)
 }
 
+fn time_key(time_us: i64) -> Vec<u8> {
+    let mut key = Vec::new();
+    key::push_integer(time_us, Type::Timestamp, &mut key);
+    key
+}
+
 fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort> {
-    // Indexes only scan forward, so step backward in growing time windows.
-    const INITIAL_WINDOW_US: i64 = 10_000;
-    const WINDOW_ROWS_MAX: usize = 4 * DECISIONS_MAX;
     let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
     let table = tx.tables()[usize::from(TollgateDecisions::ID)];
-    let (mut found, mut width_us, mut before_us) =
-        (Vec::new(), INITIAL_WINDOW_US, call.before_us.min(tx.now_us() + 1));
-    while found.len() < limit && before_us > 0 {
-        let from_us = before_us.saturating_sub(width_us).max(0);
-        let rows = decisions_in_range(tx.store(), table, from_us..before_us);
-        let rows = Vec::from_iter(rows.take(WINDOW_ROWS_MAX));
-        // After a gap, one window can span the whole history, such as millions of imported events.
-        if rows.len() == WINDOW_ROWS_MAX && width_us > 1 {
-            width_us = (width_us / 8).max(1);
-            continue;
-        }
-        let newest = rows.into_iter().rev().take(limit - found.len());
-        found.extend(newest.map(|row| copy_decision(&row)));
-        (before_us, width_us) = (from_us, width_us.saturating_mul(4));
-    }
-    Ok(DecisionsPage { decisions: found, read_us: tx.now_us() })
+    let [from, to] = [0, call.before_us.min(tx.now_us() + 1).max(0)].map(time_key);
+    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
+    let rows = tx.store().reader(table).index_range(BY_TIME, from, to, Direction::Backward);
+    let decisions = rows.take(limit).map(|row| copy_decision(&row.row().into())).collect();
+    Ok(DecisionsPage { decisions, read_us: tx.now_us() })
 }
 
 fn ruleset(

@@ -216,6 +216,9 @@ fn remarks(
         if policy.logic.program.overflows(rule.condition, event, at_us, observations) {
             return Some(format!("{name} is treated as a match because its arithmetic overflowed."));
         }
+        if policy.logic.overflows_scan_limit(rule.condition, observed) {
+            return Some(format!("{name} is treated as a match because it exceeded the scan limit."));
+        }
         let (action, deciding) =
             rule.action.as_ref().filter(|action| **action != evaluation.action).zip(deciding)?;
         let why = if deciding.precedence == rule.precedence { "comes first" } else { "takes precedence" };
@@ -229,6 +232,10 @@ fn remarks(
     rule_remarks
         .chain(score_remarks(policy, evaluation, hits, deciding))
         .chain(missing_keys(policy, event).filter(|_| evaluation.coverage < 100))
+        .chain(observations.exceed_scan_limit().then(|| {
+            let limit = policy.logic.program.scan_limit();
+            format!("Values that need a scan of more than {limit} rows (scan_limit) are unknown.")
+        }))
         .chain(written)
         .chain(follow_up_remark(policy))
         .collect()
@@ -337,8 +344,7 @@ fn explain_rule(
         when: rule.when.clone(),
         parts: parts.collect(),
         overruled: is_hit && resolution.is_overridden(rule),
-        overflows: is_hit
-            && program.overflows(rule.condition, observed.event, observed.at_us, observed.observations),
+        overflows: is_hit && policy.logic.overflows(rule, observed),
     }
 }
 
@@ -392,6 +398,10 @@ fn effective_reasons(
     hits: &[&Rule],
     resolution: Resolution<'_>,
 ) -> Option<Texts> {
+    // Only the stored reasons mention the scan limit.
+    if observed.observations.exceed_scan_limit() {
+        return None;
+    }
     let (supporting, others): (Vec<&Rule>, _) =
         hits.iter().partition(|rule| resolution.explains_outcome(rule));
     let lacks_reason = supporting.iter().any(|rule| rule.action.is_some() && rule.reason.is_none());

@@ -18,13 +18,13 @@ pub use exposure::Exposure;
 pub use historical_pack::HistoricalPack;
 
 use tollgate_procedures::procedure::Procedure;
-use tollgate_rules::{Policies, with_policies};
+use tollgate_rules::{Policies, with_footprint, with_policies};
 
 /// Returns the system procedures that must be rebuilt when the deployed policies change.
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
         with_policies(policies, reviews::list).read_only(),
-        with_policies(policies, reviews::update),
+        with_footprint(policies, reviews::update, reviews::footprint),
         with_policies(policies, links::find).read_only(),
     ]
 }

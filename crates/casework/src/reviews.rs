@@ -7,6 +7,7 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_procedures::{
+    Footprint, PartitionSet,
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
     system_call::system_call,
@@ -15,11 +16,11 @@ use tollgate_procedures::{
 use tollgate_rules::{
     model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
     runtime::{
-        labels,
+        decision_ids, labels,
         system_tables::{IndexKey, Partitions, id_of},
     },
 };
-use tollgate_schema::suggest::nearest;
+use tollgate_schema::{ring::Ring, suggest::nearest};
 use tollgate_storage::typed::Access;
 
 /// The page size of a review list.
@@ -101,8 +102,13 @@ impl<'a, 's> Queue<'a, 's> {
     /// customer's event.
     fn find(&mut self, text: &str, call: &ReviewWork) -> Result<ReviewLocation, Abort> {
         let mut found = Vec::new();
-        for id in parse_id(text).into_iter().chain([self.policy.event.decision_id_of_text(text)]) {
-            for partition in 0..self.partitions.count() {
+        let homes = candidate_ids(self.policy, text)
+            .map(|id| decision_ids::locate(self.policy, &self.partitions, &id));
+        let homes = homes.fold(PartitionSet::EMPTY, PartitionSet::union);
+        // The generated ID of an event that has none of its own cannot be located.
+        let homes = self.partitions.require(if homes.is_empty() { self.partitions.every() } else { homes });
+        for id in candidate_ids(self.policy, text) {
+            for partition in homes.iter().map(usize::from) {
                 let tx = self.partitions.at(partition);
                 let read = tx.read();
                 let row =
@@ -203,6 +209,17 @@ pub(crate) fn list(
 ) -> Result<ReviewPage, Abort> {
     let mut queue = Queue::new(policies, tx, &call.policy)?;
     queue.render(&queue.oldest(call.state, call.after_us, None, SHOWN_MAX))
+}
+
+/// Interprets `text` as a decision ID and as an event ID.
+fn candidate_ids(policy: &Policy, text: &str) -> impl Iterator<Item = DecisionId> + use<> {
+    parse_id(text).into_iter().chain([policy.event.decision_id_of_text(text)])
+}
+
+/// Returns the partitions in which the search for a review starts.
+pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: ReviewWork) -> Option<Footprint> {
+    let policy = policies.find(&call.policy).ok()?;
+    decision_ids::footprint(policy, ring, candidate_ids(policy, &call.id?))
 }
 
 pub(crate) fn update(

@@ -215,6 +215,7 @@ pub struct Registry {
     /// Warnings from compiling the stored packs.
     pack_warnings: Vec<String>,
     lacks_compiled_schemas: bool,
+    pub(crate) defers_derived_tables: Arc<std::sync::atomic::AtomicBool>,
 }
 
 impl Registry {
@@ -266,6 +267,7 @@ impl Registry {
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
             lacks_compiled_schemas: false,
+            defers_derived_tables: Arc::default(),
         }
     }
 
@@ -472,6 +474,7 @@ impl Registry {
         next.event_readers = self.event_readers.clone();
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
+        next.defers_derived_tables = self.defers_derived_tables.clone();
         next.lacks_compiled_schemas = self.lacks_compiled_schemas;
         next
     }

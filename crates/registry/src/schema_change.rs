@@ -3,6 +3,7 @@
 //! A change comes from DDL, a pack deployment or the schema files at startup. The last applied declarations
 //! are stored in a system table, so a restart applies only those that have changed.
 
+mod derived;
 mod start;
 mod topic_owners;
 
@@ -22,7 +23,7 @@ use tollgate_rules::{
         path_conflicts,
     },
     model::{ListUse, Ruleset},
-    runtime::lists,
+    runtime::{backfill, lists},
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef},
@@ -209,7 +210,7 @@ impl SchemaChange {
         declared: Option<Declarations>,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let after = CompiledCatalog::from(Arc::new(after));
+        let after = registry.with_derived_tables(&before, Arc::new(after).into());
         registry.check(&after)?;
         if declared.is_none() {
             check_row_cost(&before, &after).map_err(SchemaChangeError::Declaration)?;
@@ -217,7 +218,7 @@ impl SchemaChange {
         }
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         path_conflicts::check(&before, &after)?;
-        let rules = NewRules::new(&before, &after);
+        let rules = NewRules::new(&before, &after, registry.is_upgrading());
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
             let message = format!("the schema and rules would total {} bytes", rules.ddl.len());
             let message = format!("{message}; the limit is {}", ddl::DDL_BYTES_MAX);
@@ -357,14 +358,16 @@ impl Task for SchemaChange {
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }
-            self.rules.persist(store, partition == 0, self.now_us)?;
             if partition == 0 {
+                self.rules.persist(store, self.now_us)?;
                 stored_models::record_change(store, &self.before, self.now_us)?;
             }
             self.emptied_logs
                 .iter()
                 .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;
         }
+        lists::deploy(stores, &self.rules.lists, self.rules.is_upgrading, self.now_us)?;
+        backfill::schedule(stores, &self.before)?;
         Ok(vec![0])
     }
 }
@@ -402,6 +405,8 @@ impl Task for PreparationStep {
 #[derive(Default)]
 struct NewRules {
     lists: Vec<ListUse>,
+    /// Whether a cluster member runs an earlier release.
+    is_upgrading: bool,
     /// The new rulesets, with their pack names.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
@@ -413,7 +418,7 @@ struct NewRules {
 }
 
 impl NewRules {
-    fn new(before: &Catalog, after: &Catalog) -> NewRules {
+    fn new(before: &Catalog, after: &Catalog, is_upgrading: bool) -> NewRules {
         let new: Vec<&PackDef> =
             after.packs.iter().filter(|pack| !pack_schema::has_pack(before, pack)).collect();
         if new.is_empty() {
@@ -426,6 +431,7 @@ impl NewRules {
         let predecessors = replaced.map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         NewRules {
             lists: tollgate_rules::lists_of(after),
+            is_upgrading,
             rulesets,
             predecessors,
             deployments,
@@ -433,17 +439,15 @@ impl NewRules {
         }
     }
 
-    /// Writes the lists to every partition, and the deployments and rulesets only to the first.
-    fn persist(&self, store: &mut Store, is_first: bool, now_us: i64) -> Result<(), Abort> {
-        lists::create_missing(store, &self.lists, now_us)?;
-        for predecessor in self.predecessors.iter().filter(|_| is_first) {
+    /// Writes the deployments and rulesets to partition 0.
+    fn persist(&self, store: &mut Store, now_us: i64) -> Result<(), Abort> {
+        for predecessor in &self.predecessors {
             deployments::begin_history(store, predecessor)?;
         }
-        for deployment in self.deployments.iter().filter(|_| is_first) {
+        for deployment in &self.deployments {
             deployments::record(store, deployment, now_us)?;
         }
-        let rulesets = self.rulesets.iter().filter(|_| is_first);
-        for (pack, ruleset) in rulesets {
+        for (pack, ruleset) in &self.rulesets {
             let table = store.catalog().find(RULESETS).expect("system tables always exist");
             let row = [
                 Value::from(pack.as_str()),

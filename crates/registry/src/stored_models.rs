@@ -312,8 +312,12 @@ pub(crate) fn record_change(store: &mut Store, before: &Catalog, now_us: i64) ->
 
 /// Loads the models of the store's packs. `store` must be partition 0.
 pub fn load(store: &Store) -> ModelSet {
-    ModelSet::of(&store.catalog().packs)
-        .load(|hash| model_store::assemble(rows(store, "TOLLGATE_MODEL_CHUNKS"), hash))
+    load_for(store, &store.catalog().packs)
+}
+
+/// Loads the models of `packs`. `store` must be partition 0.
+pub fn load_for(store: &Store, packs: &[tollgate_schema::catalog::PackDef]) -> ModelSet {
+    ModelSet::of(packs).load(|hash| model_store::assemble(rows(store, "TOLLGATE_MODEL_CHUNKS"), hash))
 }
 
 #[cfg(test)]

@@ -19,13 +19,17 @@ use std::{
 use tollgate_procedures::{
     abort::{Abort, panic_text},
     parameter::{FromParameter, ParameterError, partition_of},
+    partitions::{NeedsPartitions, PartitionSet, restart_with},
     procedure::{Code, Kind},
     results::Results,
     system_call::{Message, SystemCall},
     transaction::{MultiTx, Tx},
 };
 use tollgate_rules::formats::{prepare, tokens::TokenKey};
-use tollgate_rules::runtime::lists::{self, ListChange, ListEntry};
+use tollgate_rules::runtime::{
+    lists::{self, ListChange, ListEntry},
+    shared_lists,
+};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::{Cursor, ParamReader, ParamWriter, RawParam, TableReader},
@@ -33,7 +37,7 @@ use tollgate_schema::{
     ring::Ring,
     value::{Value, compare},
 };
-use tollgate_storage::{ReadSnapshot, Savepoint, Scope, Store};
+use tollgate_storage::{DeliveryError, ReadSnapshot, Savepoint, Scope, Store, deliver_copies};
 
 const PARTITIONS: u16 = 4;
 
@@ -47,6 +51,8 @@ pub struct Database {
     /// Each call runs at this time or one microsecond after the previous call, whichever is later.
     pub now_us: i64,
     last_us: i64,
+    /// The partitions that the last call held when it ended.
+    last_held: PartitionSet,
     registry: Registry,
     ring: Arc<Ring>,
     stores: Vec<Store>,
@@ -66,13 +72,22 @@ impl Database {
             store
         };
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
+        let declared = tollgate_rules::lists_of(&catalog);
+        lists::deploy(&mut Vec::from_iter(&mut stores), &declared, false, INITIAL_TIME_US)
+            .expect("new lists");
         for store in &mut stores {
-            lists::create_missing(store, &tollgate_rules::lists_of(&catalog), INITIAL_TIME_US)
-                .expect("new lists");
             store.release_to(store.mark());
             store.take_effects();
         }
-        Database { now_us: INITIAL_TIME_US, last_us: i64::MIN, registry, ring, stores, tables }
+        Database {
+            now_us: INITIAL_TIME_US,
+            last_us: i64::MIN,
+            last_held: PartitionSet::EMPTY,
+            registry,
+            ring,
+            stores,
+            tables,
+        }
     }
 
     /// Calls a procedure by name, for example `call("VOUCHERS.insert", ("LATTE-7", 5))`.
@@ -216,6 +231,11 @@ impl Database {
         self.now_us.max(self.last_us + 1)
     }
 
+    /// Returns the partitions that the last call locked.
+    pub fn last_held(&self) -> PartitionSet {
+        self.last_held
+    }
+
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
@@ -279,12 +299,33 @@ impl Database {
         parameters: &[u8],
         partitions: Range<usize>,
     ) -> Result<Vec<u8>, Abort> {
+        self.last_us = self.next_us();
+        // Writes through `partition_of` have not reached the entity copies yet.
+        deliver_copies(&mut Vec::from_iter(&mut self.stores)).expect("all partitions are present");
+        let footprint = self.registry.get(id).procedure.footprint.as_ref().filter(|_| partitions.len() > 1);
+        self.last_held = match footprint.and_then(|footprint| footprint(&self.ring, parameters)) {
+            Some(footprint) => footprint.partitions,
+            None => partitions.clone().map(|partition| partition as u16).collect(),
+        };
+        loop {
+            let held = self.last_held;
+            let outcome = self.attempt(id, parameters, partitions.start as u16);
+            if self.last_held == held {
+                return outcome;
+            }
+        }
+    }
+
+    /// Runs a procedure with the partitions in `last_held`. If it needs others, adds them and fails. A
+    /// single-partition procedure runs in `home`.
+    fn attempt(&mut self, id: ProcedureId, parameters: &[u8], home: u16) -> Result<Vec<u8>, Abort> {
+        shared_lists::publish(&mut Vec::from_iter(&mut self.stores));
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
-        self.last_us = self.next_us();
-        let (now_us, seed) = (self.last_us, self.last_us as u64);
-        let stores = &mut self.stores[partitions];
-        let marks: Vec<Savepoint> = stores.iter().map(Store::mark).collect();
+        let (now_us, seed, held) = (self.last_us, self.last_us as u64, self.last_held);
+        let stores = (0..).zip(&mut self.stores).filter(|(partition, _)| held.contains(*partition));
+        let mut stores = Vec::from_iter(stores.map(|(_, store)| store));
+        let marks: Vec<Savepoint> = stores.iter().map(|store| store.mark()).collect();
         let scope = if procedure.kind == Kind::Multi { Scope::All } else { Scope::One };
         for store in stores.iter_mut() {
             store.guard(scope);
@@ -292,18 +333,29 @@ impl Database {
         }
         let mut tables = Vec::new();
         let mut results = Results::new(&mut tables);
-        let outcome = catch_unwind(AssertUnwindSafe(|| match &procedure.code {
-            Code::Single(code) => {
-                let tx = Tx::new(&mut stores[0], &registered.tables, now_us, seed);
-                code(&mut tx.with_policy(registered.rule_evaluator()), parameters, &mut results)
-            }
-            Code::Multi(code) => {
-                let stores = stores.iter_mut().collect();
-                let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed);
-                code(&mut tx, parameters, &mut results)
-            }
+        let outcome = catch_unwind(AssertUnwindSafe(|| {
+            match &procedure.code {
+                Code::Single(code) => {
+                    let home = held.position(home).expect("the home partition is held");
+                    let tx = Tx::new(stores[home], &registered.tables, now_us, seed);
+                    code(&mut tx.with_policy(registered.rule_evaluator()), parameters, &mut results)
+                }
+                Code::Multi(code) => {
+                    let stores = stores.iter_mut().map(|store| &mut **store).collect();
+                    let mut tx =
+                        MultiTx::new(stores, &self.ring, &registered.tables, now_us, seed).holding(held);
+                    code(&mut tx, parameters, &mut results)
+                }
+            }?;
+            deliver_copies(&mut stores).map_err(|error| match error {
+                DeliveryError::Missing(partitions) => restart_with(partitions.into_iter().collect()),
+                DeliveryError::Write(error) => Abort::from(error),
+            })
         }));
-        let violation = stores.iter_mut().filter_map(Store::unguard).reduce(|first, _| first);
+        if let Some(NeedsPartitions(more)) = outcome.as_ref().err().and_then(|panic| panic.downcast_ref()) {
+            self.last_held = held.union(*more);
+        }
+        let violation = stores.iter_mut().filter_map(|store| store.unguard()).reduce(|first, _| first);
         let wrote = stores.iter().zip(&marks).any(|(store, mark)| store.mark() != *mark);
         let outcome = match outcome {
             Err(panic) => Err(Abort::Internal(panic_text(&*panic))),

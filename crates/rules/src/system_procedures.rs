@@ -3,11 +3,12 @@
 use crate::{
     deploy::deployments,
     model::Policies,
-    runtime::{labels, ledgers, lists, schedules, suppression, timers},
+    runtime::{backfill, labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers},
 };
 use tollgate_procedures::{
-    abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
+    Footprint, abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
 };
+use tollgate_schema::ring::Ring;
 
 /// Returns the system procedures for lists and deployments.
 pub fn system_procedures() -> Vec<Procedure> {
@@ -17,12 +18,16 @@ pub fn system_procedures() -> Vec<Procedure> {
 /// Returns the system procedures that must be rebuilt when the deployed policies change.
 pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
     vec![
-        with_policies(policies, labels::label),
-        with_policies(policies, ledgers::statement).read_only(),
+        with_policies(policies, backfill::step).bounded(),
+        with_footprint(policies, labels::label, labels::footprint),
+        with_footprint(policies, ledgers::statement, |all, ring, call| call.holding.footprint(all, ring))
+            .read_only(),
         with_policies(policies, ledgers::appeals).read_only(),
-        with_policies(policies, ledgers::give),
-        with_policies(policies, ledgers::dispute),
-        with_policies(policies, suppression::suppress),
+        with_footprint(policies, ledgers::give, |all, ring, call| call.holding.footprint(all, ring)),
+        with_footprint(policies, ledgers::dispute, |all, ring, call| call.holding.footprint(all, ring)),
+        with_footprint(policies, suppression::suppress, |all, ring, call| {
+            key_footprint(all.find(&call.policy).ok()?.sources.entities.first()?, ring, &call.holder)
+        }),
         with_policies(policies, suppression::list).read_only(),
         with_policies(policies, timers::fire),
         with_policies(policies, schedules::step),
@@ -37,4 +42,20 @@ pub fn with_policies<C: SystemCall>(
 ) -> Procedure {
     let policies = policies.clone();
     Procedure::system_multi(move |tx, call| code(&policies, tx, call))
+}
+
+/// The maximum size of a call that a network thread decodes to compute its footprint.
+const FOOTPRINT_BYTES_MAX: usize = 2048;
+
+/// Like [`with_policies`], but a small call starts with only the partitions that `footprint` returns.
+pub fn with_footprint<C: SystemCall>(
+    policies: &Policies,
+    code: fn(&Policies, &mut MultiTx<'_>, C) -> Result<C::Answer, Abort>,
+    footprint: fn(&Policies, &Ring, C) -> Option<Footprint>,
+) -> Procedure {
+    let routed = policies.clone();
+    with_policies(policies, code).with_footprint(move |ring, parameters| {
+        let call = (parameters.len() <= FOOTPRINT_BYTES_MAX).then(|| C::read(&mut parameters.into()))??;
+        footprint(&routed, ring, call).filter(|footprint| !footprint.partitions.is_empty())
+    })
 }

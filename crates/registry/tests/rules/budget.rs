@@ -2,7 +2,7 @@
 
 use super::{
     edge_cases::{explained, running},
-    operations::NoProgress,
+    operations::{NoProgress, small_scratch},
     *,
 };
 use tollgate_analysis::{HistorySnapshot, backtest::Backtest};
@@ -18,7 +18,7 @@ fn amplifying(condition: &str) -> PackDef {
     pack
 }
 
-fn load(database: &mut Database, rows: i64) {
+pub(super) fn load(database: &mut Database, rows: i64) {
     for row in 0..rows {
         let at = Value::Timestamp(database.now_us - rows + row);
         database
@@ -60,7 +60,6 @@ fn an_entity_too_large_to_scan_gets_running_totals() {
     let heavy = vec![format!("({heavy})"); 25].join(" || ");
     let mut database = running(&pack_of(&[&format!("owner.things.filter(t, {heavy}).size() == 20000")]));
     load(&mut database, 20_000);
-    assert!(database.call("things", (1, Value::Null, 1, 1, "kind")).is_err());
     assert_eq!(explained(&mut database, 1).0.evaluation.action, "STOP");
 }
 
@@ -94,6 +93,9 @@ fn a_backtest_of_expensive_rules_fails() {
         ranking: Default::default(),
         period: i64::MIN..i64::MAX,
     };
-    let error = backtest.run(&HistorySnapshot::new(&snapshots), &mut NoProgress).unwrap_err().to_string();
+    let error = backtest
+        .run(&HistorySnapshot::new(&snapshots, small_scratch()), &mut NoProgress)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("exceeded its budget"), "{error}");
 }

@@ -1,6 +1,6 @@
 //! Tests that erasure deletes all data of one entity and leaves other entities untouched.
 
-use super::operations::{Harness, NoProgress, wallet_with};
+use super::operations::{Harness, NoProgress, small_scratch, wallet_with};
 use std::collections::BTreeSet;
 use tollgate_analysis::{HistorySnapshot, erasure};
 use tollgate_rules::model;
@@ -8,11 +8,16 @@ use tollgate_schema::{catalog::PackDef, value::Value};
 
 impl Harness {
     /// Erases the `(entity, key)` in `subject`, and returns the tables that had matching rows.
-    fn erase(&mut self, pack: &PackDef, subject: (&str, &str)) -> Vec<String> {
+    pub(super) fn erase(&mut self, pack: &PackDef, subject: (&str, &str)) -> Vec<String> {
         let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
-        let found =
-            erasure::search(&HistorySnapshot::new(&snapshots), policies, pack, subject, &mut NoProgress)
-                .unwrap();
+        let found = erasure::search(
+            &HistorySnapshot::new(&snapshots, small_scratch()),
+            policies,
+            pack,
+            subject,
+            &mut NoProgress,
+        )
+        .unwrap();
         self.0.call_system(&erasure::Erase { fingerprint: found.fingerprint, matches: found.rows }).unwrap();
         found.in_tables.into_keys().collect()
     }

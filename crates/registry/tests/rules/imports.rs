@@ -1,7 +1,7 @@
 //! Tests of imported events, label times and reused event IDs.
 
 use super::{
-    operations::{DAY_US, NoProgress},
+    operations::{DAY_US, NoProgress, small_scratch},
     *,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
@@ -111,7 +111,12 @@ impl Shop {
             ranking: Default::default(),
             period: 0..i64::MAX,
         };
-        Ok(json!(backtest.run(&HistorySnapshot::new(&self.database.read_snapshots()), &mut NoProgress)?))
+        Ok(json!(
+            backtest.run(
+                &HistorySnapshot::new(&self.database.read_snapshots(), small_scratch()),
+                &mut NoProgress
+            )?
+        ))
     }
 }
 

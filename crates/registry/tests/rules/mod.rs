@@ -2,6 +2,7 @@
 //! checks.
 
 mod budget;
+mod copies;
 mod edge_cases;
 mod erasure;
 mod evasion;
@@ -17,7 +18,9 @@ mod models;
 mod operations;
 mod recovery;
 mod registry;
+mod scan_limit;
 mod shapes;
+mod shared_lists;
 mod verdicts;
 mod warnings;
 mod windows;
@@ -515,8 +518,8 @@ fn cost_is_reported_for_each_rule() {
         r0 r2: the event only
         r1: running totals over 1h of owner.things
         r3: a scan of the newest 3 of owner.things, row by row
-        r4: a scan of the full history of owner.things, row by row; a scan of 1d of owner.things, repeated for each row of an outer scan
-        r5: a scan of 1h of owner.things
+        r4: a scan of the full history of owner.things, row by row, limited to 10000 rows; a scan of 1d of owner.things, repeated for each row of an outer scan, limited to 10000 rows
+        r5: a summary over 1h of owner.things
     "#]]
     .assert_eq(&costs.collect::<String>());
 }

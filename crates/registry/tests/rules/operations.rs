@@ -34,6 +34,11 @@ pub(super) const DAY_US: i64 = 1440 * MINUTE_US;
 /// A `Progress` implementation that ignores all updates.
 pub(super) struct NoProgress;
 
+/// Returns temporary storage with such small buffers that analyses of a few dozen events spill.
+pub(super) fn small_scratch() -> std::rc::Rc<tollgate_analysis::MemoryScratch> {
+    tollgate_analysis::MemoryScratch { buffer_bytes: 2000 }.into()
+}
+
 impl Progress for NoProgress {
     fn begin(&mut self, _: &'static str, _: Option<u64>) {}
 
@@ -179,14 +184,15 @@ impl Harness {
             ranking: Default::default(),
             period: since_us..i64::MAX,
         };
-        let result = backtest.run(&HistorySnapshot::new(&self.0.read_snapshots()), &mut NoProgress);
+        let result =
+            backtest.run(&HistorySnapshot::new(&self.0.read_snapshots(), small_scratch()), &mut NoProgress);
         json!(result.unwrap().policies[0])
     }
 
     pub(super) fn report(&self) -> Json {
         let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
         let result = report::run(
-            &HistorySnapshot::new(&snapshots),
+            &HistorySnapshot::new(&snapshots, small_scratch()),
             policies,
             "wallet",
             &(0..i64::MAX),

@@ -22,8 +22,9 @@ impl PolicyCompiler<'_> {
         let rule_actions = rules.iter().filter_map(|rule| rule.action.as_deref());
         let level_actions =
             scoring.iter().flat_map(|scoring| &scoring.levels).map(|level| level.action.as_str());
+        let past_scan_limit = self.declared_scan_limit_action();
         let mut actions: Vec<(String, Outcome)> = Vec::new();
-        for action in rule_actions.chain(level_actions).chain([otherwise]) {
+        for action in rule_actions.chain(level_actions).chain([otherwise]).chain(past_scan_limit) {
             if actions.iter().all(|(known, _)| known != action) {
                 actions.push((action.to_string(), inferred_outcome(action, action == otherwise)));
             }

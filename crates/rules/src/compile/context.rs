@@ -239,7 +239,7 @@ impl<'a> PolicyCompiler<'a> {
                 let table = catalog.table(history.table);
                 let path = table
                     .column(&column)
-                    .and_then(|key| HistoryPath::find(table, history.table, key, history.time));
+                    .and_then(|key| HistoryPath::with_copy(catalog, history.table, key, history.time));
                 if path.is_none() && program.reads_history(position, number) {
                     let lower = str::to_ascii_lowercase;
                     let (name, column) = (lower(&table.name), lower(&column));
@@ -253,12 +253,9 @@ impl<'a> PolicyCompiler<'a> {
                         ),
                     );
                 }
-                histories.push(path.unwrap_or(HistoryPath {
-                    table: history.table,
-                    index: None,
-                    time_offset: 0,
-                    is_scattered: false,
-                }));
+                let path = path.unwrap_or(HistoryPath { table: history.table, ..HistoryPath::default() });
+                let is_ordered = program.history_use((position, number)).depends_on_order;
+                histories.push(HistoryPath { is_ordered, ..path });
             }
             let is_home = home == Some(column.as_str());
             if position == 0 && !is_home {

@@ -1,7 +1,7 @@
 //! Describes the cost of each rule for rule authors. Store reads dominate the run time, so the description
 //! lists them. It does not estimate row counts.
 
-use crate::model::{DataSources, Policy, Rule, RuleLogic};
+use crate::model::{DataSources, Policy, Rule, RuleLogic, SideEffect};
 use tollgate_cel::{ExpressionId, Read, format_duration};
 
 /// A group of rules that perform the same reads.
@@ -43,8 +43,10 @@ pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
 fn cost_of(logic: &RuleLogic, sources: &DataSources, rule: &Rule) -> String {
     let expressions = [Some(rule.condition), rule.reason, rule.customer, rule.severity].into_iter().flatten();
     let mut reads = reads_of(logic, sources, expressions);
-    if !rule.side_effects.iter().all(|effect| effect.is_local(&sources.entities)) {
+    if rule.side_effects.iter().any(|effect| matches!(effect, SideEffect::List { .. })) {
         reads.push("a write, in all partitions".to_string());
+    } else if !rule.side_effects.iter().all(|effect| effect.is_local(&sources.entities)) {
+        reads.push("a write, in another partition".to_string());
     }
     summarize(reads)
 }
@@ -62,11 +64,11 @@ fn summarize(reads: Vec<String>) -> String {
 }
 
 fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
-    let is_scattered = match read {
-        Read::Totals { entity, history, .. } | Read::History { entity, history, .. } => {
-            sources.entities[entity].histories[history].is_scattered
-        }
-        _ => false,
+    let path = match read {
+        Read::Totals { entity, history, .. }
+        | Read::Summary { entity, history, .. }
+        | Read::History { entity, history, .. } => Some(sources.entities[entity].histories[history]),
+        _ => None,
     };
     let (entity, text) = match read {
         Read::List { list, is_nested } => {
@@ -81,10 +83,11 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
             return format!("up to {operations} operations of model {name}");
         }
         Read::Row(entity) => (entity, format!("a row lookup for {}", sources.entities[entity].name)),
-        Read::Totals { entity, history, reach_us } => {
+        Read::Totals { entity, history, reach_us } | Read::Summary { entity, history, reach_us } => {
+            let method = if matches!(read, Read::Totals { .. }) { "running totals" } else { "a summary" };
             let (extent, path) =
                 (reach_us.map_or("the full history".to_string(), format_duration), &sources.entities[entity]);
-            (entity, format!("running totals over {extent} of {}.{}", path.name, path.history_names[history]))
+            (entity, format!("{method} over {extent} of {}.{}", path.name, path.history_names[history]))
         }
         Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
             let extent = match (rows, reach_us) {
@@ -98,12 +101,15 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
                 (false, false) => "",
             };
             let path = &sources.entities[entity];
-            (entity, format!("a scan of {extent} of {}.{}{manner}", path.name, path.history_names[history]))
+            let (name, history) = (&path.name, &path.history_names[history]);
+            let limit = rows.is_none().then(|| format!(", limited to {} rows", logic.program.scan_limit()));
+            (entity, format!("a scan of {extent} of {name}.{history}{manner}{}", limit.unwrap_or_default()))
         }
     };
-    if sources.entities[entity].is_home && !is_scattered {
-        text
-    } else {
-        format!("{text}, in all partitions")
+    match path.filter(|path| path.is_scattered) {
+        Some(path) if path.wanted_copy.is_some() => format!("{text}, in an entity copy"),
+        Some(_) => format!("{text}, in all partitions"),
+        None if sources.entities[entity].is_home => text,
+        None => format!("{text}, in another partition"),
     }
 }

@@ -21,6 +21,8 @@ pub(crate) struct PolicyDefinition {
     pub(crate) every: Option<Spanned<String>>,
     pub(crate) at: Option<Spanned<String>>,
     pub(crate) zone: Option<Spanned<String>>,
+    /// The number of rows that one aggregate may scan.
+    pub(crate) scan_limit: Option<Spanned<u32>>,
     pub(crate) event: Option<EventDefinition>,
     #[serde(default)]
     pub(crate) entities: Members<Spanned<Shorthand<EntityDefinition>>>,
@@ -296,6 +298,8 @@ pub(crate) struct OtherwiseDefinition {
     pub(crate) action: Option<String>,
     /// The action for a caller whose deadline has passed.
     pub(crate) past_deadline: Option<String>,
+    /// The action if a rule exceeds the scan limit.
+    pub(crate) past_scan_limit: Option<String>,
     #[serde(default)]
     pub(crate) set: Members<Spanned<toml::Value>>,
 }

@@ -19,7 +19,9 @@ mod messages;
 mod models;
 pub mod pack_schema;
 pub mod recovery;
+pub mod routing;
 mod rules;
+mod scan_limit;
 mod scoring;
 pub mod shadow;
 mod side_effects;
@@ -160,6 +162,7 @@ fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, V
         recovery::remove_consequences(&mut found);
         return Err(found);
     }
+    routing::attach(catalog, &mut policies);
     Ok(CompiledPack { ruleset, policies, warnings: found })
 }
 
@@ -272,7 +275,7 @@ impl PolicyCompiler<'_> {
         if self.is_incomplete {
             return None;
         }
-        let program = compiler.finish();
+        let program = self.finish_program(compiler);
         let otherwise = self.otherwise(scoring.is_some() || self.definition.score.is_some());
         self.apply_bounds(&mut event);
         let entities = self.paths(&event, entities, &program)?;
@@ -292,6 +295,7 @@ impl PolicyCompiler<'_> {
                 procedure: self.procedure_name(),
                 is_custom_procedure: self.definition.asked_by.is_some(),
                 is_local,
+                routing: Default::default(),
                 schedule: self.schedule(),
                 http,
                 kafka,
@@ -301,6 +305,7 @@ impl PolicyCompiler<'_> {
                 labeled: self.labeled(&entities, &program, event.table.time),
                 suppressions: self.full_name() + " suppressions",
                 system_tables: self.context.system_tables.clone(),
+                backfills: self.context.catalog.find(tollgate_schema::derived::BACKFILLS),
                 entities,
                 lists: self.lists(&event),
                 lists_table: self.context.lists_table(),
@@ -320,6 +325,7 @@ impl PolicyCompiler<'_> {
                 scoring,
                 otherwise,
                 past_deadline: self.past_deadline(),
+                past_scan_limit: self.past_scan_limit(&actions),
                 actions,
             },
             import: self.import_defaults(&event.table),

@@ -57,13 +57,16 @@ pub fn untokenized_columns(policies: &Policies, others: &Policies) -> BTreeSet<S
 /// Returns a warning for each policy that changes from single-partition to multi-partition.
 pub fn multi_partition_warnings(policies: &Policies, after: &Policies) -> impl Iterator<Item = String> {
     let is_slower = |was: &Policy| {
-        was.trigger.is_local && after.get(&was.id.pack, &was.id.name).is_some_and(|now| !now.trigger.is_local)
+        was.trigger.routing.is_single_partition
+            && after
+                .get(&was.id.pack, &was.id.name)
+                .is_some_and(|now| !now.trigger.routing.is_single_partition)
     };
     policies.iter().filter(move |was| is_slower(was)).map(|was| {
         let name = &was.id.full_name;
         format!(
-            "{name} now evaluates one event at a time, because its active or shadow rules need all \
-             partitions"
+            "{name} now runs as a multi-partition transaction, which uses more CPU, because active or shadow \
+             rules need data in other partitions"
         )
     })
 }

@@ -1,6 +1,7 @@
 //! The rules of a policy and the meaning of their actions.
 
 use super::{
+    evaluation::ObservedEvent,
     features::{ComputedOutput, Feature},
     rule::{Precedence, Rule, SideEffect},
     scoring::Scoring,
@@ -22,6 +23,8 @@ pub struct RuleLogic {
     pub otherwise: String,
     /// The action returned when the caller's deadline has passed.
     pub(crate) past_deadline: String,
+    /// `None` for delayed and scheduled rules, which decide nothing.
+    pub(crate) past_scan_limit: Option<ScanLimitAction>,
     /// The outcome of each action.
     pub(crate) actions: Vec<(String, Outcome)>,
     /// The names and source texts of `[let]` definitions, features and models.
@@ -30,7 +33,28 @@ pub struct RuleLogic {
     pub(crate) otherwise_side_effects: Vec<SideEffect>,
 }
 
+/// The mildest action of a decision that depends on a scan beyond the scan limit.
+#[derive(Debug)]
+pub(crate) struct ScanLimitAction {
+    pub(crate) action: String,
+    pub(crate) outcome: Outcome,
+    /// Whether the policy names the action. If not, the scan is also handled like an arithmetic overflow.
+    pub(crate) is_declared: bool,
+}
+
 impl RuleLogic {
+    /// Returns whether an expression counts as an overflow because it exceeds the scan limit.
+    pub fn overflows_scan_limit(&self, id: ExpressionId, observed: &ObservedEvent<'_>) -> bool {
+        self.past_scan_limit.as_ref().is_none_or(|action| !action.is_declared)
+            && self.program.exceeds_scan_limit(id, observed.event, observed.at_us, observed.observations)
+    }
+
+    /// Returns whether a rule is unknown because of an overflow, which makes an adverse rule match.
+    pub fn overflows(&self, rule: &Rule, observed: &ObservedEvent<'_>) -> bool {
+        self.program.overflows(rule.condition, observed.event, observed.at_us, observed.observations)
+            || self.overflows_scan_limit(rule.condition, observed)
+    }
+
     /// Returns whether any rule has an active guard.
     pub fn is_guarded(&self, now_us: i64) -> bool {
         self.rules.iter().any(|rule| rule.active_guard(now_us).is_some())

@@ -42,7 +42,7 @@ pub use import_defaults::ImportDefaults;
 pub use input::{Conversion, Input, InputBounds, OnError, UnknownFields};
 pub use json_message::json_message;
 pub use logic::RuleLogic;
-pub(crate) use logic::rule_positions;
+pub(crate) use logic::{ScanLimitAction, rule_positions};
 pub use matching::{LIST_MARKER, Matching};
 pub use outputs::ColumnSource;
 pub use outputs::{OutputField, Outputs, ReviewState};
@@ -61,4 +61,7 @@ pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, with_text_of};
 pub use text::{clip, is_token, iso, text_of, words};
 pub(crate) use texts::TEXTS_BYTES_MAX;
 pub use texts::Texts;
-pub use trigger::{Format, HttpEndpoint, KafkaEndpoint, Schedule, SchemaFormat, Trigger, is_server_path};
+pub use trigger::{
+    Format, HistoryRead, HttpEndpoint, KafkaEndpoint, Routing, Schedule, SchemaFormat, Trigger,
+    is_server_path,
+};

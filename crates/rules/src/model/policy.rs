@@ -67,6 +67,11 @@ impl Policy {
         !self.trigger.is_custom_procedure && self.trigger.schedule.is_none()
     }
 
+    /// Returns whether the policy rejects an event ID that was used in another partition.
+    pub(crate) fn checks_ids_globally(&self) -> bool {
+        self.event.id.is_some() && !self.trigger.is_local
+    }
+
     /// Returns the index of the partitioning key among the event's values.
     pub fn home(&self) -> usize {
         self.event.home

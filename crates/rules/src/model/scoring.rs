@@ -1,8 +1,8 @@
 //! Maps the points of the matched rules to a score and a level.
 
-use super::{evaluation::ObservedEvent, rule::Rule};
+use super::{evaluation::ObservedEvent, logic::RuleLogic, rule::Rule};
 use std::{borrow::Cow, collections::BTreeMap};
-use tollgate_cel::{ExpressionId, Missing, Program};
+use tollgate_cel::{ExpressionId, Missing};
 use tollgate_schema::value::Value;
 
 pub(crate) const SCORE_MAX: i64 = 100;
@@ -35,21 +35,26 @@ pub struct ScoreFormula {
 }
 
 impl ScoreFormula {
+    /// Returns the values that the formula is evaluated with.
+    pub(crate) fn event<'e>(&self, event: &'e [Value], points: i64) -> Cow<'e, [Value]> {
+        if self.uses_points { [event, &[Value::BigInt(points)]].concat().into() } else { event.into() }
+    }
+
     /// Returns the clamped score. An overflow gives the highest score, so that a huge amount cannot avoid it.
     #[inline(never)]
     pub(crate) fn score(
         &self,
-        program: &Program,
+        logic: &RuleLogic,
         observed: &ObservedEvent<'_>,
         points: i64,
     ) -> Result<i16, Missing> {
-        let (mut event, &ObservedEvent { at_us, observations, .. }) = (Cow::from(observed.event), observed);
-        if self.uses_points {
-            event.to_mut().push(Value::BigInt(points));
-        }
+        let (program, event) = (&logic.program, self.event(observed.event, points));
+        let observed @ ObservedEvent { at_us, observations, .. } =
+            ObservedEvent { event: &event, ..*observed };
         let score = match program.value(self.expression, &event, at_us, observations) {
             Ok(value) => ScoreFormula::truncate(&value).unwrap_or(0),
             Err(_) if program.value_overflows(self.expression, &event, at_us, observations) => SCORE_MAX,
+            Err(_) if logic.overflows_scan_limit(self.expression, &observed) => SCORE_MAX,
             Err(missing) => return Err(missing),
         };
         Ok(score.clamp(0, SCORE_MAX) as i16)

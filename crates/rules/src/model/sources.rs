@@ -6,6 +6,7 @@ use tollgate_cel::Program;
 use tollgate_procedures::{abort::Abort, builtin, transaction::Tx};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
+    derived::Derived,
     row::Slot,
     types::Type,
     value::{Value, convert},
@@ -23,6 +24,8 @@ pub struct DataSources {
     pub labeled: Vec<LabeledHistory>,
     pub(crate) lists_table: Option<ListsTable>,
     pub system_tables: SystemTables,
+    /// The table that lists incomplete derived tables.
+    pub(crate) backfills: Option<TableId>,
     /// The name of the ledger that stores suppressions.
     pub suppressions: String,
 }
@@ -81,7 +84,7 @@ impl EntityPath {
 }
 
 /// The access path to an entity's events.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HistoryPath {
     pub table: TableId,
     /// The index on key and time, or `None` if the table is clustered by them.
@@ -90,9 +93,24 @@ pub struct HistoryPath {
     pub time_offset: usize,
     /// Whether the table is partitioned by another column, so that a key's rows can be in any partition.
     pub is_scattered: bool,
+    /// The entity copy that would gather those rows in the key's own partition, if one is possible.
+    pub(crate) wanted_copy: Option<Derived>,
+    /// That copy, if it exists.
+    pub copy: Option<TableId>,
+    /// Whether the rules depend on the order of rows with equal timestamps.
+    pub(crate) is_ordered: bool,
 }
 
 impl HistoryPath {
+    /// Like [`HistoryPath::find`], but also looks for an entity copy.
+    pub(crate) fn with_copy(catalog: &Catalog, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
+        let kind = TableKind::Table(TableOrganization::History { key, time });
+        let copy = catalog.copies_of(id).find(|copy| catalog.table(*copy).kind == kind);
+        let path = HistoryPath::find(catalog.table(id), id, key, time)?;
+        let wanted_copy = Derived::copy(catalog, id, key, time).filter(|_| path.is_scattered);
+        Some(HistoryPath { wanted_copy, copy, ..path })
+    }
+
     /// Returns the access path by key and time, or `None` if only a full scan would work.
     pub fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
         let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
@@ -101,7 +119,13 @@ impl HistoryPath {
             false => Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?),
         };
         let is_scattered = table.partition_column.is_some_and(|column| column != key);
-        Some(HistoryPath { table: id, index, time_offset: offset as usize, is_scattered })
+        Some(HistoryPath {
+            table: id,
+            index,
+            time_offset: offset as usize,
+            is_scattered,
+            ..HistoryPath::default()
+        })
     }
 }
 

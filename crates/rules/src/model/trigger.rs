@@ -5,7 +5,9 @@ use super::{
     ids::decision_id,
     input::{Input, OnError},
 };
+use std::collections::BTreeSet;
 use tollgate_cel::Zone;
+use tollgate_schema::catalog::TableId;
 
 /// The entry points of a policy and its transaction scope.
 #[derive(Debug)]
@@ -16,10 +18,36 @@ pub struct Trigger {
     pub is_custom_procedure: bool,
     /// Whether all reads and writes, including those of shadow rules, stay in the event's partition.
     pub is_local: bool,
+    pub routing: Routing,
     /// Set if the policy runs periodically for each entity instead of on events.
     pub schedule: Option<Schedule>,
     pub http: Option<HttpEndpoint>,
     pub kafka: Option<KafkaEndpoint>,
+}
+
+/// The partitions that a decision needs. Indexes refer to the event's values.
+#[derive(Debug, Default)]
+pub struct Routing {
+    /// Whether the rules are local and the event table has no derived tables to maintain.
+    pub is_single_partition: bool,
+    /// Whether every decision locks all partitions, because a derived table is missing.
+    pub needs_all: bool,
+    /// The keys whose partitions a decision reads or writes.
+    pub(crate) keys: BTreeSet<usize>,
+    /// The keys of entities, other than the first, whose ledgers may be read.
+    pub(crate) holders: BTreeSet<usize>,
+    pub(crate) histories: BTreeSet<HistoryRead>,
+    /// The table that records the decision IDs.
+    pub(crate) decision_ids: Option<TableId>,
+}
+
+/// A history table or entity copy that rules read by key.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct HistoryRead {
+    pub(crate) table: TableId,
+    pub(crate) key: usize,
+    /// The maximum lookback, or `None` if there is no fixed limit.
+    pub(crate) reach_us: Option<i64>,
 }
 
 /// The HTTP endpoint of a policy.

@@ -5,6 +5,7 @@
 use super::{
     buffers::Buffers,
     cells::{Cell, ListFormat},
+    decision_ids,
     evaluation::{self, Positions},
     inputs::{StoreInputs, Stores},
     late_events, output_rows, retention, side_effects,
@@ -16,7 +17,6 @@ use crate::{
     formats::event_parameters::{self, Event},
     model::{DataSources, DecisionId, Evaluation, EventTable, OutputField, Outputs, Policy, RuleLogic},
 };
-use smallvec::SmallVec;
 use std::{borrow::Cow, mem::take, sync::Arc};
 use tollgate_cel::{RuleInputs, budget};
 use tollgate_procedures::{
@@ -33,7 +33,7 @@ use tollgate_storage::{Store, typed::Access};
 /// Builds the decision procedure of a policy.
 pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let header = response_header(&policy.event, &policy.outputs);
-    let (kind, code) = if policy.trigger.is_local {
+    let (kind, code) = if policy.trigger.routing.is_single_partition {
         let (policy, parameter) = (policy.clone(), policy.event.home);
         let decide = move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
@@ -62,9 +62,10 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
     // Mark multi-partition calls as bounded so that slow ones are not restarted. A restart would not help
-    // other calls, because the restarted call would hold all partitions again.
-    procedure.is_bounded = !policy.trigger.is_local;
-    procedure
+    // other calls, because the restarted call would hold the same partitions again.
+    procedure.is_bounded = !policy.trigger.routing.is_single_partition;
+    let policy = policy.clone();
+    procedure.with_footprint(move |ring, parameters| policy.footprint(ring, parameters))
 }
 
 /// Returns the first rule that matches. Most events fail the precondition and never reach this function.
@@ -174,14 +175,13 @@ fn decide_multi_partition(
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let (id, now_us, mut hits) =
-        (id_for(&policy.sources, &mut tx.partition(home), &event), tx.now_us(), Positions::new());
-    let checkpoint = tx.checkpoint();
-    let all: SmallVec<[&Store; 16]> = tx.stores().iter().map(|store| &**store).collect();
-    let stores = Stores { home: all[home], all: &all, now_us, checkpoint };
+    let (id, mut hits) = (id_for(&policy.sources, &mut tx.partition(home), &event), Positions::new());
+    let partitions = &mut Partitions::all(tx, &policy.sources);
+    let held = partitions.held_stores();
+    let stores = partitions.stores_for(home, &held);
     let mut decided = IdentifiedDecision { id, decision: assess(policy, stores, event, &mut hits, buffers)? };
-    drop(all);
-    persist(policy, &mut Partitions::all(tx, &policy.sources), &decided, &hits, &mut buffers.text)?;
+    drop(held);
+    persist(policy, partitions, &decided, &hits, &mut buffers.text)?;
     tx.decision = decided.for_counters(&hits);
     respond(&decided, &mut buffers.text);
     buffers.reclaim(&mut decided);
@@ -226,9 +226,14 @@ pub(super) fn check_retry_everywhere(
     home: usize,
     event: &Event,
 ) -> Result<Option<Box<IdentifiedDecision<'static>>>, Abort> {
-    let (Some(id), stores) = (event.id, tx.stores()) else { return Ok(None) };
-    let mut partitions = (home..stores.len()).chain(0..home);
-    let found = partitions.find(|at| policy.sources.system_tables.has_decision(stores[*at], &id));
+    let Some(id) = event.id else { return Ok(None) };
+    let partitions = Partitions::all(tx, &policy.sources);
+    let has_decision = |at: &usize| policy.sources.system_tables.has_decision(partitions.store(*at), &id);
+    let mut found = Some(home).filter(has_decision);
+    if found.is_none() && policy.checks_ids_globally() {
+        let others = partitions.require(decision_ids::locate(policy, &partitions, &id));
+        found = others.iter().map(usize::from).find(has_decision);
+    }
     found.map_or(Ok(None), |at| previous_decision(&policy.event, &mut tx.partition(at), event, id))
 }
 
@@ -336,10 +341,12 @@ pub fn evaluate_in_background(
     at_us: i64,
     outcome: Outcome,
 ) -> Result<bool, Abort> {
-    let (home, all) = (partitions.index_of(&values[policy.event.home]), partitions.stores());
+    partitions.deliver_copies()?;
+    let (home, all) = (partitions.index_of(&values[policy.event.home]), partitions.held_stores());
     let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
     let mut decision =
         assess(policy, partitions.stores_for(home, &all), event, &mut hits, &mut Buffers::default())?;
+    drop(all);
     decision.evaluation.outcome = outcome;
     let decided = IdentifiedDecision { id, decision };
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
@@ -384,8 +391,11 @@ fn persist(
     )?;
     output_rows::set_timers(policy, tx, id)?;
     output_rows::queue_review(policy, tx, decided)?;
+    decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;
+    // Delivery can restart the transaction, which must not count the decision twice.
+    partitions.deliver_copies()?;
     policy.count(&decision.event, decision.decided_us, decision.evaluation.outcome, hits);
     Ok(())
 }

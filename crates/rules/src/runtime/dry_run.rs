@@ -7,6 +7,7 @@ use super::{
     evaluation::Positions,
     inputs::Stores,
     stored_decision::{IdentifiedDecision, StoredDecision},
+    system_tables::Partitions,
 };
 use crate::{
     formats::{event_parameters, json_response},
@@ -38,24 +39,17 @@ impl Trigger {
 
 /// Builds the dry-run counterpart of a policy's `decision` procedure.
 pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure {
-    let (name, policy) = (policy.trigger.dry_run_procedure(), policy.clone());
+    let (name, routed, policy) = (policy.trigger.dry_run_procedure(), policy.clone(), policy.clone());
     let read = |policy: &Policy, parameters: &[u8], now_us| {
         event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())
     };
     let code = if decision.kind == Kind::Multi {
         Code::Multi(Box::new(move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
-            let (now_us, checkpoint) = (tx.now_us(), tx.checkpoint());
-            let event = read(&policy, parameters, now_us)?;
+            let event = read(&policy, parameters, tx.now_us())?;
             let home = decide::home_partition(&policy.event, tx, &event)?;
             let stored = decide::check_retry_everywhere(&policy, tx, home, &event)?;
-            let all = Vec::from_iter(tx.stores().iter().map(|store| &**store));
-            respond(
-                &policy,
-                Stores { home: all[home], all: &all, now_us, checkpoint },
-                event,
-                stored,
-                results,
-            )
+            let partitions = Partitions::all(tx, &policy.sources);
+            respond(&policy, partitions.stores_for(home, &partitions.held_stores()), event, stored, results)
         }))
     } else {
         Code::Single(Box::new(move |tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>| {
@@ -67,7 +61,7 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
     let mut procedure = Procedure::new(&name, decision.parameters.clone(), decision.kind, code).read_only();
     (procedure.reads_tables, procedure.is_bounded) = (decision.reads_tables.clone(), decision.is_bounded);
     procedure.prepared_parameters.clone_from(&decision.prepared_parameters);
-    procedure
+    procedure.with_footprint(move |ring, parameters| routed.footprint(ring, parameters))
 }
 
 /// Writes the result row. As in a real call, an event that was already decided gets its `stored` decision.

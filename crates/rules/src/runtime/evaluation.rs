@@ -1,7 +1,7 @@
 //! Evaluates the rules of a policy for one event. Evaluation is pure: it reads the store only through
 //! [`RuleInputs`], and the same event and observations always produce the same result.
 
-use super::{buffers::Buffers, overflow, precedence};
+use super::{buffers::Buffers, overflow, precedence, scan_limit};
 use crate::model::{
     Evaluation, NO_LEVEL, NO_SCORE, ObservedEvent, Precedence, Rule, RuleLogic, TEXTS_BYTES_MAX, Texts,
 };
@@ -65,7 +65,12 @@ fn evaluate_rules<'p>(
         1.. if decided_table.is_some() => overflow::count_relevant_unknown(logic, &evaluated),
         all => all,
     };
-    (build_result(logic, event, at_us, &hits.counted, unknown, buffers), hits)
+    let mut evaluation = build_result(logic, event, at_us, &hits.counted, unknown, buffers);
+    if buffers.observations.exceed_scan_limit() {
+        let observed = ObservedEvent { event, at_us, observations: &buffers.observations };
+        scan_limit::enforce(logic, &observed, &hits.counted, &mut is_muted, &mut evaluation);
+    }
+    (evaluation, hits)
 }
 
 /// Evaluates the conditions. An adverse rule that overflows counts as a match, so that a huge amount cannot
@@ -170,7 +175,7 @@ fn build_result<'p>(
     if let Some(scoring) = &logic.scoring {
         let (mut partial_score, mut missing) = (scoring.score(hit()), None);
         if let Some(formula) = &scoring.formula {
-            match formula.score(&logic.program, observed, scoring.points(hit())) {
+            match formula.score(logic, observed, scoring.points(hit())) {
                 Ok(score) => partial_score = score,
                 Err(value) => missing = Some(value),
             }

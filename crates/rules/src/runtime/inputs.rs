@@ -1,25 +1,33 @@
 //! Reads rule inputs from the store: the rows of an event's entities, ledgers and lists.
 
 use super::{
+    backfill,
     buffers::with_key,
     label_times::{EarlierRows, LabelLogs, StoredLogs},
+    routing::former_partition,
+    shared_lists,
 };
 use crate::model::{DataSources, EntityPath, HistoryPath, LIST_MARKER, ListUse, clip, with_text_of};
 use tollgate_cel::RuleInputs;
-use tollgate_procedures::{interrupt::Checkpoint, transaction::Tx};
+use tollgate_procedures::{
+    interrupt::Checkpoint,
+    partitions::{PartitionSet, restart_with},
+    transaction::Tx,
+};
 use tollgate_schema::{
+    catalog::TableId,
     row::RowRef,
     types::Type,
     value::{NULL_BIGINT, Value, compare, convert},
 };
-use tollgate_storage::{History, Store, Timeline, key, typed::Access};
+use tollgate_storage::{History, Store, Timeline, key, position_of, typed::Access};
 
 /// The stores that rules can read in a transaction.
 #[derive(Clone, Copy)]
 pub struct Stores<'a> {
     /// The event's partition.
     pub(crate) home: &'a Store,
-    /// All partitions, or empty in a single-partition transaction.
+    /// The held partitions in ascending order, or empty in a single-partition transaction.
     pub(crate) all: &'a [&'a Store],
     pub now_us: i64,
     /// The cancellation point for long reads. Nested history scans could otherwise run for hours.
@@ -70,8 +78,9 @@ impl<'a> StoreInputs<'a> {
             let (at_us, horizon) = (at_us.saturating_add(history.delay_us), logs.horizon(history));
             if at_us < horizon.known_us {
                 let rows = self.stored_rows(history.source.0, history.source.1);
-                let earlier =
-                    EarlierRows::find(history, rows, logs, at_us.saturating_sub(horizon.delay_us), at_us);
+                let store_of = |store, row: RowRef<'_>| self.source_store(store, history.path.table, row);
+                let since_us = at_us.saturating_sub(horizon.delay_us);
+                let earlier = EarlierRows::find(history, rows, store_of, logs, since_us, at_us);
                 self.earlier.extend(earlier);
             }
         }
@@ -89,9 +98,15 @@ impl<'a> StoreInputs<'a> {
     ) {
         self.checkpoint.check_canceled();
         let earlier = self.earlier_rows(entity, history);
-        self.stored_rows(entity, history).visit(until_us, |row| {
-            is_skipped(row) || visit(earlier.map_or(row, |earlier| earlier.version_of(row)))
-        });
+        let mut visit =
+            |row| is_skipped(row) || visit(earlier.map_or(row, |earlier| earlier.version_of(row)));
+        let HistoryPath { table, index, is_ordered, .. } = self.sources.entities[entity].histories[history];
+        let rows = self.stored_rows(entity, history);
+        if rows.table == table || !is_ordered {
+            rows.visit(until_us, visit);
+        } else if let Some(until_us) = rows.visit_copy(until_us, &mut visit) {
+            Timeline { stores: self.everywhere(), table, index, ..rows }.visit(until_us, visit);
+        }
     }
 
     #[inline(always)]
@@ -102,17 +117,66 @@ impl<'a> StoreInputs<'a> {
     #[inline]
     fn stored_rows(&self, entity: usize, history: usize) -> Timeline<'_> {
         let path = &self.sources.entities[entity];
-        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
-        let stores = if is_scattered { self.all } else { self.stores(path) };
-        // Every partition has a full copy of a replicated table, so read only one.
-        let is_local = stores.is_empty() || self.home.catalog().is_replicated(table);
-        let stores = if is_local { std::slice::from_ref(&self.home) } else { stores };
-        Timeline { stores, table, index, key: &self.event[path.value] }
+        let HistoryPath { table, index, is_scattered, copy, .. } = path.histories[history];
+        let key = &self.event[path.value];
+        match copy.filter(|copy| self.can_read(*copy)) {
+            Some(table) => Timeline { stores: self.owner(path), table, index: None, key },
+            None if is_scattered => Timeline { stores: self.everywhere(), table, index, key },
+            None => Timeline { stores: self.stores(path, table), table, index, key },
+        }
     }
 
-    /// Returns the partitions to search for an entity's rows. An empty slice means only the home partition.
-    fn stores(&self, entity: &EntityPath) -> &'a [&'a Store] {
-        if entity.is_home { &[] } else { self.all }
+    /// Returns whether an entity copy is complete. Backtests use a single store and do not maintain copies.
+    #[inline]
+    fn can_read(&self, copy: TableId) -> bool {
+        !self.all.is_empty()
+            && self.home.placement().is_some()
+            && !backfill::is_pending(self.sources, self.home, copy)
+    }
+
+    /// Returns the stores to search in a table that is replicated, or partitioned by the entity.
+    #[inline]
+    fn stores(&self, entity: &EntityPath, table: TableId) -> &[&'a Store] {
+        let is_local = entity.is_home || self.home.catalog().is_replicated(table);
+        if is_local { std::slice::from_ref(&self.home) } else { self.owner(entity) }
+    }
+
+    /// Returns the partition of an entity's key, or all stores if they are not assigned to partitions.
+    #[inline]
+    fn owner(&self, entity: &EntityPath) -> &[&'a Store] {
+        if entity.is_home || self.all.is_empty() {
+            return std::slice::from_ref(&self.home);
+        }
+        let Some((ring, home)) = self.home.placement() else { return self.all };
+        std::slice::from_ref(
+            self.partition(ring.partition_of_value(&self.event[entity.value]).unwrap_or(home)),
+        )
+    }
+
+    /// Returns a partition, or restarts the transaction if it does not hold it.
+    fn partition(&self, partition: u16) -> &'a &'a Store {
+        let position = position_of(self.all, partition);
+        &self.all[position.unwrap_or_else(|| restart_with(PartitionSet::one(partition)))]
+    }
+
+    /// Returns all partitions, or restarts the transaction if it holds only some.
+    fn everywhere(&self) -> &[&'a Store] {
+        match self.home.placement().map(|(ring, _)| ring.partitions()) {
+            _ if self.all.is_empty() => std::slice::from_ref(&self.home),
+            Some(count) if self.all.len() < count.into() => restart_with(PartitionSet::all(count)),
+            _ => self.all,
+        }
+    }
+
+    /// Returns the partition that has the decision of a row of `table`, which was found in `store` or in a
+    /// copy there.
+    fn source_store<'s>(&'s self, store: &'s Store, table: TableId, row: RowRef<'_>) -> &'s Store {
+        let Some(source) = store.partition_of_row(table, row).filter(|_| !self.all.is_empty()) else {
+            return store;
+        };
+        // Further rows are likely to need further partitions, so restart only once.
+        position_of(self.all, source)
+            .map_or_else(|| self.everywhere()[usize::from(source)], |at| self.all[at])
     }
 
     /// Returns whether a list has an unexpired entry that matches `text`. `key` must be an empty buffer.
@@ -123,8 +187,8 @@ impl<'a> StoreInputs<'a> {
         let mut contains = |entry: &str| {
             key.truncate(name_bytes);
             key::push_text(Some(entry.as_bytes()), key);
-            self.home.find(lists.table, key).is_some_and(|found| {
-                let until_us = self.home.fixed_of(lists.table, found).integer(lists.until_offset, 8);
+            shared_lists::find(self.home, lists.table, key).is_some_and(|found| {
+                let until_us = found.integer(lists.until_offset, 8);
                 until_us == NULL_BIGINT || until_us > self.now_us
             })
         };
@@ -196,10 +260,7 @@ impl RuleInputs for StoreInputs<'_> {
             Key::Integer(key) => store.find_int(table, *key),
             Key::Text(key) => store.find(table, key),
         };
-        match self.stores(path) {
-            [] => find(self.home).map(|id| self.home.row(table, id)),
-            stores => stores.iter().find_map(|store| Some(store.row(table, find(store)?))),
-        }
+        self.stores(path, table).iter().find_map(|store| Some(store.row(table, find(store)?)))
     }
 
     fn visit_history<'a>(
@@ -221,20 +282,19 @@ impl RuleInputs for StoreInputs<'_> {
         // Every history scan starts here, so check for cancellation.
         self.checkpoint.check_canceled();
         let path = &self.sources.entities[entity];
-        let HistoryPath { table, index, is_scattered, .. } = path.histories[history];
-        if !self.stores(path).is_empty()
-            || index.is_some()
-            || is_scattered
-            || self.earlier_rows(entity, history).is_some()
-        {
+        let HistoryPath { table, index, copy, is_ordered, .. } = path.histories[history];
+        let table =
+            if index.is_none() { table } else { copy.filter(|copy| !is_ordered && self.can_read(*copy))? };
+        if self.earlier_rows(entity, history).is_some() {
             return None;
         }
+        let [store] = self.owner(path) else { return None };
         let rows = match &self.event[path.value] {
             Value::Varchar(text) => with_key(|key| {
                 key::push_text(Some(text.as_bytes()), key);
-                self.home.history_bytes(table, key)
+                store.history_bytes(table, key)
             }),
-            value => self.home.history(table, value.as_integer()?),
+            value => store.history(table, value.as_integer()?),
         };
         Some(rows.up_to(until_us))
     }
@@ -255,16 +315,16 @@ impl RuleInputs for StoreInputs<'_> {
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
         let path = &self.sources.entities[entity];
+        let (key, is_local) = (&self.event[path.value], path.is_home || self.all.is_empty());
         // Skip formatting the key if the ledger table is empty.
-        if self.stores(path).is_empty() && self.home.count(path.ledgers[ledger].table) == 0 {
+        if is_local && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);
         }
-        with_text_of(&self.event[path.value], |holder| {
+        with_text_of(key, |holder| {
             let balance = |store: &&Store| path.ledgers[ledger].balance(store, holder, self.now_us);
-            match self.stores(path) {
-                [] => balance(&self.home),
-                stores => stores.iter().map(balance).sum(),
-            }
+            let former =
+                self.home.placement().filter(|_| !is_local).and_then(|(ring, _)| former_partition(ring, key));
+            self.owner(path).iter().chain(former.map(|it| self.partition(it))).map(balance).sum()
         })
     }
 }

@@ -11,8 +11,9 @@ use super::{
     system_tables::{IndexKey, Partitions},
 };
 use crate::model::{DecisionId, LabeledHistory, SystemTables, decision_id, hex, text_of};
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxBuildHasher, FxHashMap};
 use smallvec::SmallVec;
+use std::hash::BuildHasher;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
@@ -129,26 +130,29 @@ impl LabelLogs for StoredLogs<'_> {
 pub(crate) struct EarlierRows {
     /// The indexes of the entity and its history.
     pub(crate) source: (usize, usize),
-    /// The earlier version of each row, by the address of the stored row. The store is borrowed for the whole
-    /// evaluation, so rows do not move.
-    rows: FxHashMap<usize, RowBuf>,
+    /// Each stored row with its earlier version, by the hash of the stored row.
+    rows: FxHashMap<u64, Vec<[RowBuf; 2]>>,
 }
 
 impl EarlierRows {
-    /// Finds the rows of `timeline` after `since_us` whose labels were different at `at_us`.
+    /// Finds the rows of `timeline` after `since_us` whose labels were different at `at_us`. `store_of` maps
+    /// a row and the store in which it was found to the store of its decision.
     #[inline(never)]
-    pub(crate) fn find(
+    pub(crate) fn find<'a>(
         history: &LabeledHistory,
-        timeline: Timeline<'_>,
+        timeline: Timeline<'a>,
+        store_of: impl Fn(&'a Store, RowRef<'_>) -> &'a Store,
         logs: &dyn LabelLogs,
         since_us: i64,
         at_us: i64,
     ) -> Option<EarlierRows> {
-        let mut rows = FxHashMap::default();
+        let mut rows = FxHashMap::<_, Vec<_>>::default();
         for stores in timeline.stores.chunks(1) {
             Timeline { stores, ..timeline }.visit(i64::MAX, |row| {
-                let earlier = earlier_row(history, stores[0], row, logs, at_us);
-                rows.extend(earlier.map(|earlier| (row.fixed.as_ptr().addr(), earlier)));
+                let log_of = |id: &DecisionId| logs.log(store_of(stores[0], row), id, row);
+                if let Some(earlier) = earlier_row(history, stores[0], row, log_of, at_us) {
+                    rows.entry(hash_of(row)).or_default().push([row.to_buf(), earlier]);
+                }
                 row.integer(history.path.time_offset, 8) > since_us
             });
         }
@@ -157,15 +161,20 @@ impl EarlierRows {
 
     /// Returns the version of a stored row that the event sees.
     pub(crate) fn version_of<'a>(&'a self, row: RowRef<'a>) -> RowRef<'a> {
-        self.rows.get(&row.fixed.as_ptr().addr()).map_or(row, RowBuf::as_ref)
+        let mut candidates = self.rows.get(&hash_of(row)).into_iter().flatten();
+        candidates.find(|[stored, _]| stored.as_ref() == row).map_or(row, |[_, earlier]| earlier.as_ref())
     }
 }
 
-fn earlier_row(
+fn hash_of(row: RowRef<'_>) -> u64 {
+    FxBuildHasher.hash_one((row.fixed, row.tail))
+}
+
+fn earlier_row<'l>(
     history: &LabeledHistory,
     store: &Store,
     row: RowRef<'_>,
-    logs: &dyn LabelLogs,
+    log_of: impl FnOnce(&DecisionId) -> Vec<LabelRecord<'l>>,
     at_us: i64,
 ) -> Option<RowBuf> {
     let table = store.catalog().table(history.path.table);
@@ -174,7 +183,7 @@ fn earlier_row(
         return None;
     }
     let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
-    let (log, mut earlier) = (logs.log(store, &id, row), None::<RowBuf>);
+    let (log, mut earlier) = (log_of(&id), None::<RowBuf>);
     for &column in &history.columns {
         let log = log.iter().filter(|record| record.is_for(&table.columns[column].name));
         if log.clone().any(|record| record.visible_us() > Some(at_us)) {

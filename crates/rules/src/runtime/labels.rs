@@ -3,6 +3,7 @@
 //! row, where rules can read it. A label can state when it became known; see [`label_times`].
 
 use super::{
+    decision_ids,
     label_times::{self, Horizon},
     ledgers, retention,
     stored_decision::{IdentifiedDecision, LabelRecord, StoredDecision},
@@ -17,6 +18,7 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLabels},
     parameter::{FromParameter, Parameter, ParameterError},
+    partitions::{Footprint, PartitionSet},
     procedure::{Code, Kind, Procedure},
     system_call::{message, system_call},
     transaction::MultiTx,
@@ -25,6 +27,7 @@ use tollgate_schema::{
     catalog::{TableDef, TableKind, TableOrganization},
     codec::ParamReader,
     record,
+    ring::Ring,
     row::{RowBuf, RowRef},
     timestamp::MICROS_PER_DAY,
     types::VARCHAR_DEFAULT,
@@ -82,6 +85,22 @@ impl EventLabel {
             key: None,
         }
     }
+
+    fn parse_key(&self, policy: &Policy) -> Result<Option<Value>, Abort> {
+        let key = self.key.as_ref().map(|key| match policy.sources.entities.first() {
+            Some(entity) => entity.key(key),
+            None => Err(Abort::user(format!("{} has no entities; omit the key", policy.id.full_name))),
+        });
+        key.transpose()
+    }
+
+    /// Returns the partitions that may hold the event.
+    fn locate(&self, policy: &Policy, partitions: &Partitions<'_, '_>) -> Result<PartitionSet, Abort> {
+        Ok(match self.parse_key(policy)? {
+            Some(key) => PartitionSet::one(partitions.index_of(&key) as u16),
+            None => decision_ids::locate(policy, partitions, &policy.event.decision_id_of_text(&self.id)),
+        })
+    }
 }
 
 /// The maximum number of records in an event's label log.
@@ -122,10 +141,32 @@ system_call! {
     }
 }
 
+/// Returns the partitions in which the search for the events starts.
+pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option<Footprint> {
+    let policy = policies.find(&call.policy).ok().filter(|policy| policy.event.id.is_some())?;
+    // Label times update a bound that every partition stores.
+    if call.labels.iter().any(|label| label.known_us.or(label.delay_us).is_some()) {
+        return None;
+    }
+    let ids = call.labels.iter().map(|label| policy.event.decision_id_of_text(&label.id));
+    let all_have_keys = call.labels.iter().all(|label| label.key.is_some());
+    let mut footprint =
+        decision_ids::footprint(policy, ring, ids).or(all_have_keys.then(Footprint::default))?;
+    for label in &call.labels {
+        label.parse_key(policy).ok()?.iter().for_each(|key| footprint.add(ring, key));
+    }
+    Some(footprint)
+}
+
 pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> Result<LabelReport, Abort> {
     let policy = policies.find(&call.policy)?;
     let column = label_column(policy, call.column.as_deref())?;
     let partitions = &mut Partitions::all(tx, &policy.sources);
+    if partitions.held_stores().len() < partitions.every().len() {
+        // Restart at most once for the partitions of all events.
+        let homes = call.labels.iter().filter_map(|label| label.locate(policy, partitions).ok());
+        partitions.require(homes.fold(PartitionSet::EMPTY, PartitionSet::union));
+    }
     let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
     for label in call.labels {
         let (outcome, id) = (apply_label(policy, partitions, column, &label), label.id);
@@ -155,7 +196,7 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         parameter(&policy.event.names[id], policy.event.parameters[id].column_type, false),
         parameter("label", VARCHAR_DEFAULT, true),
     ];
-    let (policy, procedure) = (policy.clone(), name.clone());
+    let (routed, policy, procedure) = (policy.clone(), policy.clone(), name.clone());
     let code = move |tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut tollgate_procedures::Results<'_>| {
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
         if reader.total() != 2 {
@@ -180,7 +221,10 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         Ok(())
     };
     let procedure = Procedure::new(&name, parameters, Kind::Multi, Code::Multi(Box::new(code)));
-    Some(procedure.bounded())
+    Some(procedure.bounded().with_footprint(move |ring, parameters| {
+        let event = String::from_parameter(&ParamReader::new(parameters).ok()?.next()?.ok()?).ok()?;
+        decision_ids::footprint(&routed, ring, [routed.event.decision_id_of_text(&event)])
+    }))
 }
 
 pub fn label_column(policy: &Policy, name: Option<&str>) -> Result<usize, Abort> {
@@ -236,12 +280,8 @@ fn apply_label(
     label: &EventLabel,
 ) -> Result<LabelOutcome, Abort> {
     let id = policy.event.decision_id_of_text(&label.id);
-    let key = label.key.as_ref().map(|key| match policy.sources.entities.first() {
-        Some(entity) => entity.key(key),
-        None => Err(Abort::user(format!("{} has no entities; omit the key", policy.id.full_name))),
-    });
-    let (key, mut found) = (key.transpose()?, Vec::new());
-    for home in 0..partitions.count() {
+    let (key, mut found) = (label.parse_key(policy)?, Vec::new());
+    for home in partitions.require(label.locate(policy, partitions)?).iter().map(usize::from) {
         let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
         let known =
             known.filter(|it| key.as_ref().is_none_or(|key| *key == it.decision.event[policy.home()]));

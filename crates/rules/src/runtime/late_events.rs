@@ -88,6 +88,7 @@ pub(crate) fn alert_on_changes(
     late: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     for later in candidates {
+        partitions.deliver_copies()?;
         let (mut evaluation, observations) =
             reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         let IdentifiedDecision { id, mut decision } = later.decided;
@@ -115,7 +116,7 @@ fn reevaluate<'p>(
     home: usize,
     later: &LaterDecision,
 ) -> Result<(Evaluation<'p>, Observations), Abort> {
-    let (stores, decision) = (partitions.stores(), &later.decided.decision);
+    let (stores, decision) = (partitions.held_stores(), &later.decided.decision);
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
     let inputs = WithoutRows { inputs, rows: &later.unseen };
     let mut buffers = Buffers::default();

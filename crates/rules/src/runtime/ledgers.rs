@@ -6,6 +6,7 @@
 
 use super::{
     buffers::with_key,
+    routing::key_footprint,
     stored_decision::IdentifiedDecision,
     system_tables::{IndexKey, Partitions, id_of, random_id},
 };
@@ -16,12 +17,13 @@ use crate::model::{
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tollgate_procedures::{
+    Footprint,
     abort::Abort,
     builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef},
     system_call::{message, system_call},
     transaction::{MultiTx, Tx},
 };
-use tollgate_schema::{catalog::TableId, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
+use tollgate_schema::{catalog::TableId, ring::Ring, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
 use tollgate_storage::{Store, key, typed::Access};
 use utoipa::ToSchema;
 
@@ -400,6 +402,10 @@ fn find<'p>(policies: &'p Policies, pack: &str, name: &str) -> Result<(&'p Entit
 }
 
 impl Holding {
+    pub(crate) fn footprint(&self, policies: &Policies, ring: &Ring) -> Option<Footprint> {
+        key_footprint(find(policies, &self.pack, &self.ledger).ok()?.0, ring, &self.holder)
+    }
+
     /// Runs `work` in the holder's partition and returns the updated statement.
     fn change(
         &self,

@@ -1,8 +1,8 @@
 //! Lists that rules look up, such as blocked customers or high-risk countries. Entries are stored in a
-//! replicated table and can change without a deployment. Deploying a pack creates any missing lists that it
+//! system table and can change without a deployment. Deploying a pack creates any missing lists that it
 //! declares.
 
-use super::system_tables::Partitions;
+use super::{shared_lists, system_tables::Partitions};
 use crate::{
     formats::tokens::{INVALID_NUMBER, TokenKey},
     model::{DecisionId, LIST_MARKER, ListUse, Policies, hex, parse_id},
@@ -41,16 +41,19 @@ pub(crate) fn add_for_decision(
     id: &DecisionId,
     row: TollgateLists<'_>,
 ) -> Result<bool, Abort> {
-    let first = &mut partitions.at(0);
-    let existing = first.read().tollgate_lists().get(row.list, row.entry).map(|existing| existing.until());
+    let mut encoded = Vec::new();
+    [row.list, row.entry].iter().for_each(|text| key::push_text(Some(text.as_bytes()), &mut encoded));
+    let existing = partitions.list_entry(&encoded).map(|existing| TollgateListsRef::from(existing).until());
     if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
     }
-    archive_entry(first, row.list, row.entry, false)?;
+    let count = partitions.count();
+    archive_entry(&mut partitions.at(0), row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
-    for partition in 0..partitions.count() {
+    for partition in 0..shared_lists::copies(partitions.store(0), count) {
         partitions.at(partition).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
     }
+    partitions.publish_lists();
     Ok(true)
 }
 
@@ -157,9 +160,30 @@ system_call! {
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system_multi(change),
+        Procedure::system_multi(shared_lists::drop_copies),
         Procedure::system(read).read_only(),
         Procedure::system(names).read_only(),
     ]
+}
+
+/// Creates the missing lists in a database. `stores` must hold all partitions. `is_upgrading` is whether a
+/// cluster member runs an earlier release.
+pub fn deploy(
+    stores: &mut [&mut Store],
+    lists: &[ListUse],
+    is_upgrading: bool,
+    now_us: i64,
+) -> Result<(), Abort> {
+    if lists.is_empty() {
+        return Ok(());
+    }
+    if !is_upgrading {
+        shared_lists::stop_copying(stores[0])?;
+    }
+    let copies = shared_lists::copies(stores[0], stores.len());
+    stores[..copies].iter_mut().try_for_each(|store| create_missing(store, lists, now_us))?;
+    shared_lists::publish(stores);
+    Ok(())
 }
 
 /// Creates the missing lists in one partition. A list declared by several policies gets the initial entries
@@ -197,7 +221,8 @@ fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     put.iter().try_for_each(|put| archive_entry(&mut tx.partition(0), &list, &put.entry, false))?;
     remove.iter().try_for_each(|entry| archive_entry(&mut tx.partition(0), &list, entry, true))?;
     let mut removed = 0;
-    for partition in 0..tx.partitions() {
+    let count = tx.partitions();
+    for partition in 0..shared_lists::copies(tx.stores()[0], count) {
         let mut tx = tx.partition(partition);
         removed = 0;
         for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {

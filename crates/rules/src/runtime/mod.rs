@@ -3,9 +3,11 @@
 //! Start at [`decide`], the stored procedure of a policy. This module also maintains the state that rules
 //! read and write (ledgers, lists, labels and suppressions), and runs delayed and scheduled rules.
 
+pub mod backfill;
 pub mod buffers;
 mod cells;
 pub mod decide;
+pub mod decision_ids;
 pub mod dry_run;
 pub mod evaluation;
 pub mod guards;
@@ -19,7 +21,10 @@ pub mod output_rows;
 mod overflow;
 pub mod precedence;
 pub mod retention;
+pub mod routing;
+mod scan_limit;
 pub mod schedules;
+pub mod shared_lists;
 pub mod side_effects;
 pub mod stored_decision;
 pub mod suppression;

@@ -14,7 +14,7 @@ pub(crate) fn overflow_hits(
     logic: &RuleLogic,
     suspects: impl Iterator<Item = ExpressionId>,
     results: &tollgate_cel::ConditionResults,
-    &ObservedEvent { event, at_us, observations }: &ObservedEvent<'_>,
+    observed: &ObservedEvent<'_>,
     is_muted: &mut dyn FnMut(&Rule) -> bool,
 ) -> Vec<ExpressionId> {
     let rule = |condition: ExpressionId| &logic.rules[logic.rule_position(condition)];
@@ -23,9 +23,7 @@ pub(crate) fn overflow_hits(
     hits.dedup_by(|row, first| in_same_table(row, first));
     let mut overflows: Vec<&Rule> = suspects
         .map(rule)
-        .filter(|rule| {
-            logic.is_adverse(rule) && logic.program.overflows(rule.condition, event, at_us, observations)
-        })
+        .filter(|rule| logic.is_adverse(rule) && logic.overflows(rule, observed))
         .filter(|row| !hits.iter().any(|hit| row.is_later_row_than(hit)))
         .collect();
     let strictest = strictest_action(logic, &hits, &overflows, is_muted);

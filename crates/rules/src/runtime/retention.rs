@@ -9,7 +9,7 @@ use super::{
     system_tables::IndexKey,
 };
 use crate::model::{ColumnSource, EventTable, NEVER_US, Policies, Policy, SystemTables};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tollgate_procedures::builtin::tables::{
     TollgateDecisions, TollgateDecisionsRef, TollgateLabels, TollgateLabelsRef, TollgateReviews,
     TollgateReviewsRef,
@@ -60,17 +60,20 @@ fn row_expiry_us(
     from_us.map_or(NEVER_US, |from_us| from_us.saturating_add(ttl.period_us))
 }
 
-/// Returns whether a decision on the policy's table expired before `cutoff_us`. A decision that cannot be
-/// decoded is assumed to come from a newer release and is retained.
-fn has_expired(policy: &Policy, header: &DecisionHeader<'_>, bytes: &[u8], cutoff_us: i64) -> bool {
-    let Some(ttl) = &policy.event.ttl else { return false };
+/// Returns the expiry time of a decision on the policy's table, or a lower bound if that is at least
+/// `cutoff_us`. A decision that cannot be decoded is assumed to come from a newer release and is retained.
+fn earliest_expiry_us(policy: &Policy, header: &DecisionHeader<'_>, bytes: &[u8], cutoff_us: i64) -> i64 {
+    let Some(ttl) = &policy.event.ttl else { return NEVER_US };
     let value_of = |value| header.value_at(&policy.event, value).unwrap_or(Value::Null);
     // The header rules out most decisions and is much cheaper to decode.
-    row_expiry_us(&policy.event, ttl, header.at_us, header.decided_us, value_of) < cutoff_us
-        && StoredDecision::read(bytes).is_ok_and(|mut decision| {
-            decision.adapt_to(&policy.event);
-            expiry_us(policy, &decision) < cutoff_us
-        })
+    let row_expiry_us = row_expiry_us(&policy.event, ttl, header.at_us, header.decided_us, value_of);
+    if row_expiry_us >= cutoff_us {
+        return row_expiry_us;
+    }
+    StoredDecision::read(bytes).map_or(NEVER_US, |mut decision| {
+        decision.adapt_to(&policy.event);
+        expiry_us(policy, &decision)
+    })
 }
 
 /// Returns whether a decision belongs to an event in this table, even if the policy or pack was renamed. This
@@ -129,15 +132,35 @@ impl<'a> DecisionRetention<'a> {
         })
     }
 
+    /// Returns the usual distances from the time by which rows are ordered on disk to their expiry, and the
+    /// shortest possible distance if that differs. Returns `None` until the policies are recompiled.
+    pub fn lags_us(&self) -> Option<(Vec<i64>, Option<i64>)> {
+        let ttls = self.policies.as_ref()?.iter().filter_map(|it| Some(it.event.ttl.as_ref()?.period_us));
+        Some(match self.kind {
+            RecordKind::Decision => {
+                (BTreeSet::from_iter(ttls).into_iter().collect(), Some(self.shortest_us.min(RETRY_US)))
+            }
+            RecordKind::Label | RecordKind::Review => {
+                (vec![0], (self.shortest_us < i64::MAX).then_some(i64::MIN))
+            }
+        })
+    }
+
     /// Returns whether a row expired before `cutoff_us`, in microseconds since the Unix epoch.
     pub fn has_expired(&self, row: RowRef<'_>, cutoff_us: i64) -> bool {
-        let Some(policies) = &self.policies else { return false };
+        self.earliest_expiry_us(row, cutoff_us) < cutoff_us
+    }
+
+    /// Returns a lower bound on a row's expiry time, which is below `cutoff_us` only if the row has expired.
+    pub fn earliest_expiry_us(&self, row: RowRef<'_>, cutoff_us: i64) -> i64 {
+        let Some(policies) = &self.policies else { return cutoff_us };
         // The TTL scan visits every row repeatedly, so start with a cheap check of the row's write time and
         // stored expiry time. This check ignores the event time. If the TTL is shortened, a row that was
         // written long after its event may therefore outlive the event's row.
-        let may_have_expired =
-            |at_us: i64, expires_us: i64| expires_us.min(at_us.saturating_add(self.shortest_us)) < cutoff_us;
-        let decision_has_expired = |row: TollgateDecisionsRef<'_>| {
+        let not_before = |at_us: i64, expires_us: i64| {
+            Some(expires_us.min(at_us.saturating_add(self.shortest_us))).filter(|it| *it >= cutoff_us)
+        };
+        let of_decision = |row: TollgateDecisionsRef<'_>| {
             let header = DecisionHeader::read(row.decision()).ok();
             let by_policy = header.and_then(|header| {
                 let same_name =
@@ -145,26 +168,26 @@ impl<'a> DecisionRetention<'a> {
                 // The policy with this name may now use a different table.
                 let mut all = same_name.into_iter().chain(policies);
                 let policy = all.find(|it| belongs_to_table(&it.event, row.id(), &header)).or(same_name)?;
-                Some(has_expired(policy, &header, row.decision(), cutoff_us))
+                Some(earliest_expiry_us(policy, &header, row.decision(), cutoff_us))
             });
-            by_policy.unwrap_or(row.expires() < cutoff_us)
+            by_policy.unwrap_or(row.expires())
         };
-        let expires_with_decision = |id: &[u8]| {
+        let of_id = |id: &[u8]| {
             let found = IndexKey::of(id).find(self.store, self.decisions);
-            found.is_none_or(|row| decision_has_expired(row.into()))
+            found.map_or(i64::MIN, |row| of_decision(row.into()))
         };
         match self.kind {
             RecordKind::Decision => {
                 let row = TollgateDecisionsRef::from(row);
-                may_have_expired(row.at(), row.expires()) && decision_has_expired(row)
+                not_before(row.at(), row.expires()).unwrap_or_else(|| of_decision(row))
             }
             RecordKind::Label => {
                 let row = TollgateLabelsRef::from(row);
-                may_have_expired(row.at(), row.expires()) && expires_with_decision(row.id())
+                not_before(row.at(), row.expires()).unwrap_or_else(|| of_id(row.id()))
             }
             RecordKind::Review => {
                 let row = TollgateReviewsRef::from(row);
-                may_have_expired(row.at(), row.expires()) && expires_with_decision(row.id())
+                not_before(row.at(), row.expires()).unwrap_or_else(|| of_id(row.id()))
             }
         }
     }

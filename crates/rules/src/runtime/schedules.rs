@@ -52,7 +52,7 @@ pub fn entity_keys(
     for (snapshot, &id) in snapshots.iter().flat_map(|snapshot| tables.iter().map(move |id| (snapshot, id))) {
         let table = snapshot.catalog().table(id);
         let column = table.column(&policy.event.names[0]).expect("the table has the entity's key column");
-        for row in snapshot.scan(id) {
+        for row in snapshot.stream_rows(id) {
             pause();
             keys.extend(text_of(&column_value(table, row.row(), column)).map(String::from));
         }

@@ -1,21 +1,24 @@
-//! Gives rules access to the system tables and to a transaction's partitions: one partition, all of them, or
+//! Gives rules access to the system tables and to a transaction's partitions: one partition, several, or
 //! the single store of a backtest.
 
 use super::{
     buffers::with_key,
     inputs::Stores,
+    shared_lists,
     stored_decision::{IdentifiedDecision, StoredDecision},
 };
 use crate::model::{DataSources, DecisionId, EventTable, SystemTables};
+use smallvec::SmallVec;
 use std::ops::Bound;
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{TollgateDecisions, TollgateDecisionsRef},
+    builtin::tables::{TollgateDecisions, TollgateDecisionsRef, TollgateLists},
     interrupt::Checkpoint,
+    partitions::{PartitionSet, restart_with},
     transaction::{MultiTx, Tx},
 };
 use tollgate_schema::{catalog::TableId, ring::Ring, row::RowRef, types::Type, value::Value};
-use tollgate_storage::{KeyTag, Store, dynamic, key};
+use tollgate_storage::{DeliveryError, KeyTag, Store, deliver_copies, dynamic, key};
 
 impl SystemTables {
     /// Prefetches the index slot for a new decision. IDs are random, so the insert would otherwise miss the
@@ -64,9 +67,11 @@ impl SystemTables {
     }
 }
 
-/// The partitions of a transaction.
+/// The partitions of a transaction. Accessing a partition that it does not hold restarts the transaction.
 pub struct Partitions<'a, 's> {
+    /// The stores of the `held` partitions, in ascending order.
     stores: &'a mut [&'s mut Store],
+    held: PartitionSet,
     /// The hash ring, or `None` if there is a single store that holds all keys.
     ring: Option<&'a Ring>,
     tables: &'a SystemTables,
@@ -81,7 +86,14 @@ impl<'a, 's> Partitions<'a, 's> {
         now_us: i64,
         checkpoint: Checkpoint<'a>,
     ) -> Self {
-        Partitions { stores: store, ring: None, tables: &sources.system_tables, now_us, checkpoint }
+        Partitions {
+            stores: store,
+            held: PartitionSet::one(0),
+            ring: None,
+            tables: &sources.system_tables,
+            now_us,
+            checkpoint,
+        }
     }
 
     pub fn all(tx: &'a mut MultiTx<'s>, sources: &'a DataSources) -> Self {
@@ -89,13 +101,45 @@ impl<'a, 's> Partitions<'a, 's> {
             now_us: tx.now_us(),
             checkpoint: tx.checkpoint(),
             ring: Some(tx.ring()),
-            stores: tx.stores(),
+            held: tx.held(),
+            stores: tx.held_stores(),
             tables: &sources.system_tables,
         }
     }
 
+    /// Returns the number of partitions, for visiting each of them. Requires all partitions.
     pub fn count(&self) -> usize {
-        self.stores.len()
+        self.require(self.every()).len()
+    }
+
+    pub(crate) fn ring(&self) -> Option<&'a Ring> {
+        self.ring
+    }
+
+    /// Returns the set of all partitions, whether or not they are held.
+    pub fn every(&self) -> PartitionSet {
+        PartitionSet::all(self.ring.map_or(1, Ring::partitions))
+    }
+
+    /// Returns `partitions` if the transaction holds them, and otherwise restarts it.
+    pub fn require(&self, partitions: PartitionSet) -> PartitionSet {
+        if partitions.is_subset(self.held) { partitions } else { restart_with(partitions) }
+    }
+
+    #[inline]
+    fn position(&self, partition: usize) -> usize {
+        let partition = partition as u16;
+        self.held.position(partition).unwrap_or_else(|| restart_with(PartitionSet::one(partition)))
+    }
+
+    /// Applies the transaction's writes to the entity copies, so that its rules can read them.
+    #[inline]
+    pub(crate) fn deliver_copies(&mut self) -> Result<(), Abort> {
+        match self.ring.map_or(Ok(()), |_| deliver_copies(self.stores)) {
+            Ok(()) => Ok(()),
+            Err(DeliveryError::Missing(partitions)) => restart_with(partitions.into_iter().collect()),
+            Err(DeliveryError::Write(error)) => Err(error.into()),
+        }
     }
 
     /// Returns the index of the partition that owns a key.
@@ -104,7 +148,7 @@ impl<'a, 's> Partitions<'a, 's> {
     }
 
     pub fn at(&mut self, partition: usize) -> Tx<'_> {
-        self.tables.tx(self.stores[partition], self.now_us)
+        self.tables.tx(self.stores[self.position(partition)], self.now_us)
     }
 
     pub(crate) fn of(&mut self, key: &Value) -> Tx<'_> {
@@ -112,21 +156,39 @@ impl<'a, 's> Partitions<'a, 's> {
     }
 
     pub fn store(&self, partition: usize) -> &Store {
-        self.stores[partition]
+        self.stores[self.position(partition)]
     }
 
     pub fn store_mut(&mut self, partition: usize) -> &mut Store {
-        self.stores[partition]
+        self.stores[self.position(partition)]
     }
 
     /// Returns the stores for evaluating an event in partition `home`. `all` must come from
-    /// [`Partitions::stores`].
+    /// [`Partitions::held_stores`].
     pub fn stores_for<'v>(&'v self, home: usize, all: &'v [&'v Store]) -> Stores<'v> {
-        Stores { home: all[home], all, now_us: self.now_us, checkpoint: self.checkpoint }
+        Stores { home: all[self.position(home)], all, now_us: self.now_us, checkpoint: self.checkpoint }
     }
 
+    /// Returns the stores of all partitions.
     pub fn stores(&self) -> Vec<&Store> {
+        self.require(self.every());
+        self.held_stores().into_vec()
+    }
+
+    pub fn held_stores(&self) -> SmallVec<[&Store; 8]> {
         self.stores.iter().map(|store| &**store).collect()
+    }
+
+    /// Looks up a list entry by its encoded key, without requiring any further partition.
+    pub(super) fn list_entry(&self, key: &[u8]) -> Option<RowRef<'_>> {
+        shared_lists::find(self.stores[0], self.tables.table_id(TollgateLists::ID), key)
+    }
+
+    /// Makes the transaction's changes to lists visible to its own rules.
+    pub(super) fn publish_lists(&mut self) {
+        if self.held == self.every() {
+            shared_lists::publish(self.stores);
+        }
     }
 
     /// Runs `work` and rolls back its writes if it fails. The transaction continues either way.
@@ -134,10 +196,13 @@ impl<'a, 's> Partitions<'a, 's> {
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T, Abort>,
     ) -> Result<T, Abort> {
+        // A rollback must not undo the delivery of earlier writes.
+        self.deliver_copies()?;
         let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
         let outcome = work(self);
         if outcome.is_err() {
             self.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+            self.publish_lists();
         }
         outcome
     }

@@ -1,0 +1,178 @@
+//! Entity copies and decision ID tables, compared with a database that has none.
+
+use super::operations::Harness;
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
+use tollgate_rules::{
+    PolicyName,
+    runtime::{
+        backfill::BackfillStep,
+        labels::{EventLabel, Label},
+    },
+};
+use tollgate_schema::{catalog::PackDef, ddl, value::Value};
+
+/// Returns a pack whose response depends on the rows of a device, their labels and their order.
+fn pack(primary_key: &str, reads_device: bool) -> PackDef {
+    let schema = format!(
+        "CREATE TABLE pays (card BIGINT NOT NULL, id BIGINT NOT NULL, device VARCHAR(8), shop INTEGER,
+            at TIMESTAMP NOT NULL, label VARCHAR(8){primary_key}) USING TTL 30 DAYS ON COLUMN at;
+        PARTITION TABLE pays ON COLUMN card; CREATE INDEX by_card ON pays (card, at);
+        CREATE INDEX by_device ON pays (device, at); CREATE INDEX by_shop ON pays (shop, at);
+        CREATE PROCEDURE Remove PARTITION ON TABLE pays COLUMN card AS
+            DELETE FROM pays WHERE card = ? AND shop = ?;
+        CREATE PROCEDURE Relocate AS UPDATE pays SET device = ? WHERE id = ?;"
+    );
+    let policy =
+        "policy = 'pay'\nentities = { c = 'card', d = 'device', s = 'shop' }\notherwise.action = 'PASS'
+        event = { table = 'pays', time = 'at', id = 'id', label = 'label' }\n";
+    let rule = r#"[let]
+        newest = 'd.pays.recent(2).sum(p, p.id)'
+        frauds = 'd.pays.within("1d").filter(p, p.label == "fraud").size()'
+        total = 's.pays.within("1d").sum(p, p.id)'
+        [[rule]]
+        name = 'report'
+        when = 'id >= 0'
+        reason = '{newest} {frauds} {total}'
+        action = 'REVIEW'"#;
+    let policy = format!("{policy}{}", if reads_device { rule } else { "" });
+    PackDef { name: "p".into(), files: vec![("pay.toml".into(), policy), ("schema.sql".into(), schema)] }
+}
+
+fn derived_tables(database: &Database) -> Vec<String> {
+    let catalog = database.catalog();
+    assert_eq!(ddl::parse(&ddl::render(&catalog)).unwrap(), *catalog);
+    catalog.tables.iter().filter(|it| it.derived_from().is_some()).map(|it| it.name.clone()).collect()
+}
+
+fn assert_copies_match(database: &Database) {
+    let catalog = database.catalog();
+    let copies = Vec::from_iter(catalog.copies_of(catalog.find("pays").unwrap()));
+    assert_eq!(copies.len(), 2);
+    for copy in copies.into_iter().map(|id| catalog.table(id)) {
+        let mut expected = database.table("pays");
+        expected.rows.retain(|row| !row[copy.partition_column.unwrap()].is_null());
+        assert!(!expected.rows.is_empty());
+        assert_eq!(database.table(&copy.name), expected);
+    }
+}
+
+fn alter(database: &mut Database, text: &str) {
+    database.change(SchemaChange::by_ddl(database.registry(), text, database.now_us).unwrap().0);
+}
+
+fn backfill(database: &mut Database, rows: u32) -> bool {
+    database.call_system(&BackfillStep { rows }).unwrap()
+}
+
+/// Makes one random call and returns its outcome. Many events share a timestamp, and some share an ID.
+fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
+    let random = &mut SmallRng::seed_from_u64(seed);
+    let (card, id) = (random.random_range(0..9_i64), random.random_range(0..400_i64));
+    let device = [Value::Null, "a".into(), "b".into(), "".into()][random.random_range(0..4)].clone();
+    let shop = [Value::Null, 1.into(), 2.into(), 3.into()][random.random_range(0..4)].clone();
+    let at = Value::Timestamp(database.now_us - random.random_range(0..4) * 1_000_000);
+    let outcome = match random.random_range(0..20) {
+        0 if moves_rows => database.call("Remove", (card, shop)),
+        1 | 2 if moves_rows => database.call("Relocate", (device, id)),
+        3 => database.call("PAYS.insert", (card, id + 400, device, shop, at, Value::Null)),
+        4..=6 => database.call("pay.label", (id, "fraud")),
+        7 => {
+            let timed =
+                EventLabel { delay_us: Some(1_500_000), ..EventLabel::new(id.to_string(), Some("fraud")) };
+            // If the second event exists, its invalid label rolls back the first.
+            let labels = vec![timed, EventLabel::new((id + 1).to_string(), Some("far too long"))];
+            let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
+            return format!("{:?}", database.call_system(&Label { policy, column: None, labels }));
+        }
+        _ => database.call("pay", (card, id, device, shop, at)),
+    };
+    format!("{outcome:?}")
+}
+
+#[test]
+fn copies_match_source_and_preserve_answers() {
+    // An index on a keyed table orders ties by physical position, which is unspecified once rows move.
+    for (primary_key, moves_rows) in [("", true), (", PRIMARY KEY (card, id)", false)] {
+        let mut both = [false, true].map(|_| Harness::new(&pack(primary_key, false)));
+        both[1].0.registry().defer_derived_tables(true);
+        let mut steps = 0;
+        for seed in 0..700 {
+            if seed == 200 {
+                both.iter_mut().for_each(|harness| harness.deploy(&pack(primary_key, true)));
+            }
+            steps += usize::from(backfill(&mut both[0].0, 2));
+            let [actual, expected] = both.each_mut().map(|it| random_call(&mut it.0, seed, moves_rows));
+            assert_eq!(actual, expected, "call {seed}");
+        }
+        assert!((50..400).contains(&steps), "{steps} backfill steps");
+        assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 0]);
+        (700..800).for_each(|seed| drop(random_call(&mut both[0].0, seed, true)));
+        assert_copies_match(&both[0].0);
+    }
+}
+
+#[test]
+fn order_is_preserved_for_any_number_of_equal_timestamps() {
+    let mut both = [false, true].map(|_| Harness::new(&pack("", false)));
+    both[1].0.registry().defer_derived_tables(true);
+    both.iter_mut().for_each(|harness| harness.deploy(&pack("", true)));
+    for id in 0..270 {
+        let event = (id * 7 % 50, id, "a", 1, Value::Timestamp(both[0].0.now_us));
+        let [actual, expected] = both.each_mut().map(|it| it.0.call("pay", event.clone()).unwrap());
+        assert_eq!(actual, expected, "event {id}");
+    }
+}
+
+#[test]
+fn copies_follow_schema_changes_and_erasure() {
+    let mut harness = Harness::new(&pack("", true));
+    assert!(!backfill(&mut harness.0, 1), "an empty table needs no backfill");
+    (0..100).for_each(|seed| drop(random_call(&mut harness.0, seed, true)));
+    for (change, is_rebuilt) in [
+        ("ADD COLUMN note VARCHAR(4) DEFAULT 'x' BEFORE device", false),
+        ("DROP COLUMN note", false),
+        ("ALTER COLUMN device VARCHAR(20)", false),
+        ("ALTER USING TTL 20 DAYS ON COLUMN at", false),
+        ("ALTER USING TTL 40 DAYS ON COLUMN at", true),
+        ("ALTER COLUMN shop VARCHAR(20)", true),
+    ] {
+        alter(&mut harness.0, &format!("ALTER TABLE pays {change}"));
+        assert_eq!(backfill(&mut harness.0, 1), is_rebuilt, "{change}");
+        while backfill(&mut harness.0, 100) {}
+        assert_copies_match(&harness.0);
+    }
+    assert!(harness.erase(&pack("", true), ("c", "3")).contains(&"PAYS".to_string()));
+    assert_copies_match(&harness.0);
+    let ids = derived_tables(&harness.0).into_iter().find(|name| name.contains("DECISION_IDS")).unwrap();
+    assert_eq!(harness.0.table(&ids).rows.len(), harness.0.table("TOLLGATE_DECISIONS").rows.len());
+
+    alter(&mut harness.0, "ALTER TABLE pays DROP TTL");
+    alter(&mut harness.0, "DROP PACK p; DROP PROCEDURE Relocate; DROP TABLE pays CASCADE");
+    assert_eq!(derived_tables(&harness.0), [""; 0]);
+    assert!(!backfill(&mut harness.0, 1), "dropping a copy cancels its backfill");
+}
+
+#[test]
+fn calls_lock_few_partitions_once_an_upgrade_has_built_the_copies() {
+    let registry = Registry::new().pack(&pack("", true)).unwrap();
+    let database = &mut Database::new(registry.bind(registry.catalog().clone()));
+    // The card and the shop have the same key, so at most three of the four partitions are involved.
+    let locked = |database: &mut Database, id: i64| {
+        database.call("pay", (1, id, "a", 1, Value::Timestamp(database.now_us))).unwrap();
+        let by_decision = database.last_held().len();
+        assert_eq!(database.call("pay.label", (id, "fraud")).unwrap().get::<i64>("modified_tuples"), 1);
+        by_decision.max(database.last_held().len())
+    };
+    assert_eq!(locked(database, 0), 4);
+    assert!(database.registry().lacks_derived_tables());
+    database.change(SchemaChange::by_derived_tables(database.registry(), database.now_us).unwrap());
+    assert!(!database.registry().lacks_derived_tables());
+    assert_eq!(locked(database, 1), 4);
+    while backfill(database, 100) {}
+    assert!((2..10).all(|id| locked(database, id) <= 3));
+    for card in 2..10 {
+        let error = database.call("pay", (card, 0, "a", 1, Value::Timestamp(database.now_us))).unwrap_err();
+        assert!(error.to_string().contains("already decided with a different card"), "{error}");
+    }
+}

@@ -1,0 +1,46 @@
+//! Lists that are stored once, and the copies that earlier releases need.
+
+use super::operations::{Harness, wallet_with};
+use tollgate_registry::{Registry, testing::Database};
+use tollgate_rules::runtime::{shared_lists::ListCopiesDrop, timers::TimersFire};
+
+fn rows(harness: &Harness) -> Vec<usize> {
+    let table = harness.0.catalog().find("TOLLGATE_LISTS").unwrap();
+    harness.0.read_snapshots().iter().map(|snapshot| snapshot.scan(table).count()).collect()
+}
+
+/// Lists one device through the API and one through a rule, and checks that all wallets see both.
+fn list_devices(harness: &mut Harness, round: u32) {
+    let (manual, crowded) = (format!("manual{round}"), format!("crowded{round}"));
+    let spend = |harness: &mut Harness, wallet: u32, device: &str| {
+        harness.spend(&format!("w{wallet}"), &format!("{wallet}{device}"), 1, device)
+    };
+    (0..3).for_each(|wallet| assert_eq!(spend(harness, wallet, &crowded), "PASS"));
+    harness.0.call_system(&TimersFire::default()).unwrap();
+    harness.0.add_to_list("crowded_devices", std::slice::from_ref(&manual)).unwrap();
+    for wallet in 3..20 {
+        assert_eq!([&manual, &crowded].map(|device| spend(harness, wallet, device)), ["REVIEW"; 2]);
+    }
+}
+
+#[test]
+fn lists_are_stored_in_one_partition() {
+    let mut harness = Harness::new(&wallet_with(&[]));
+    list_devices(&mut harness, 0);
+    assert_eq!(rows(&harness), [5, 0, 0, 0]);
+}
+
+#[test]
+fn copies_are_maintained_until_the_upgrade_ends() {
+    let mut harness = Harness(Database::new(Registry::new()));
+    harness.0.registry().defer_derived_tables(true);
+    harness.deploy(&wallet_with(&[]));
+    list_devices(&mut harness, 0);
+    assert_eq!(rows(&harness), [5; 4]);
+    let step = ListCopiesDrop { rows_max: 2 };
+    assert!(harness.0.call_system(&step).unwrap());
+    list_devices(&mut harness, 1);
+    assert_eq!(rows(&harness), [7, 3, 5, 5]);
+    while harness.0.call_system(&step).unwrap() {}
+    assert_eq!(rows(&harness), [7, 0, 0, 0]);
+}

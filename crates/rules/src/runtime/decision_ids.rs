@@ -1,0 +1,98 @@
+//! Decision ID tables, which find a decision by ID without searching every partition.
+//!
+//! Each row is stored in the partition of its ID, and names the partition of the decision by a ring token.
+//! The token is NULL if the ID has been used in several places. A row may outlive its decision.
+
+use super::{
+    backfill, retention,
+    stored_decision::StoredDecision,
+    system_tables::{IndexKey, Partitions},
+};
+use crate::model::{DecisionId, Policy, SystemTables};
+use tollgate_procedures::{Footprint, PartitionSet, abort::Abort, transaction::MultiTx};
+use tollgate_schema::{
+    record::column_value,
+    ring::{Ring, slot_token},
+    value::Value,
+};
+use tollgate_storage::dynamic;
+
+/// The column from which a row's TTL counts.
+const AT: usize = 1;
+/// The column that holds the token.
+const HOME: usize = 2;
+
+/// Returns the footprint for locating decisions, or `None` if that takes all partitions.
+pub fn footprint(
+    policy: &Policy,
+    ring: &Ring,
+    ids: impl IntoIterator<Item = DecisionId>,
+) -> Option<Footprint> {
+    let mut footprint = policy.trigger.routing.decision_ids.map(|_| Footprint::default())?;
+    ids.into_iter().for_each(|id| footprint.add_bytes(ring, &id));
+    Some(footprint)
+}
+
+/// Returns the partitions that may hold a decision with this ID.
+pub fn locate(policy: &Policy, partitions: &Partitions<'_, '_>, id: &DecisionId) -> PartitionSet {
+    let Some((table, ring)) = policy.trigger.routing.decision_ids.zip(partitions.ring()) else {
+        return partitions.every();
+    };
+    let store = partitions.store(ring.partition_of_bytes(id).into());
+    if backfill::is_pending(&policy.sources, store, table) {
+        return partitions.every();
+    }
+    let Some(row) = IndexKey::of(id).find(store, table) else { return PartitionSet::EMPTY };
+    let token = column_value(store.catalog().table(table), row, HOME).as_integer();
+    token.map_or(partitions.every(), |token| PartitionSet::one(ring.partition_of_token(token as i32)))
+}
+
+/// Records that partition `home` holds a decision, if its event table has an ID table. This is idempotent.
+pub fn record(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    home: usize,
+    id: &DecisionId,
+    decision: &StoredDecision<'_>,
+) -> Result<(), Abort> {
+    let Some((table, ring)) = policy.trigger.routing.decision_ids.zip(partitions.ring()) else {
+        return Ok(());
+    };
+    let mut token = slot_token(&decision.event[policy.event.home])
+        .filter(|token| usize::from(ring.partition_of_token(*token)) == home)
+        .map(i64::from);
+    // The row must last as long as the decision, even if the TTL is shortened.
+    let base_us = policy
+        .event
+        .ttl
+        .as_ref()
+        .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
+    let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
+    let (now_us, store) = (partitions.now_us, partitions.store_mut(ring.partition_of_bytes(id).into()));
+    let existing = IndexKey::of(id).find(store, table);
+    let existing =
+        existing.map(|row| [AT, HOME].map(|it| column_value(store.catalog().table(table), row, it)));
+    if let Some([Value::Timestamp(existing_us), existing_token]) = &existing {
+        (at_us, token) = (at_us.max(*existing_us), token.filter(|_| token == existing_token.as_integer()));
+    }
+    let row =
+        [Value::Varbinary(id.to_vec()), Value::Timestamp(at_us), token.map_or(Value::Null, Value::BigInt)];
+    match existing {
+        Some(_) => Ok(dynamic::upsert(store, table, &row, &[], now_us)?),
+        None => Ok(dynamic::insert(store, table, &row, now_us)?),
+    }
+}
+
+/// Removes the ID of an erased decision, unless another partition has a decision with the same ID.
+pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> Result<(), Abort> {
+    let (partition, stores) = (usize::from(tx.ring().partition_of_bytes(id)), tx.stores());
+    let catalog = stores[partition].catalog().clone();
+    for (table, _) in (0..).zip(&catalog.tables).filter(|(_, it)| it.decision_ids_source().is_some()) {
+        if IndexKey::of(id).find(stores[partition], table).is_some()
+            && !stores.iter().any(|store| tables.has_decision(store, id))
+        {
+            dynamic::delete(stores[partition], table, &[Value::Varbinary(id.to_vec())])?;
+        }
+    }
+    Ok(())
+}

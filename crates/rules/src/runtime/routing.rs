@@ -1,0 +1,100 @@
+//! Computes the partitions and rows that a decision needs from its parameters, before it runs.
+
+use super::buffers::Buffers;
+use crate::{
+    formats::event_parameters::{self, Event},
+    model::{EntityPath, Policy},
+};
+use std::ops::RangeInclusive;
+use tollgate_procedures::{Footprint, builtin::tables::TollgateDecisions};
+use tollgate_schema::{catalog::TableId, ring::Ring, value::Value};
+
+/// A lookup that a decision is expected to make.
+#[derive(Clone, Debug, PartialEq)]
+pub struct KeyRead {
+    pub partition: u16,
+    pub table: TableId,
+    /// The key of a history, or a primary key.
+    pub key: Value,
+    /// The timestamps of the history rows, in microseconds since the Unix epoch.
+    pub times: RangeInclusive<i64>,
+}
+
+impl Policy {
+    /// Returns the keys and partitions of a decision, or `None` if it needs all partitions.
+    pub fn footprint(&self, ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
+        let (routing, mut footprint) = (&self.trigger.routing, Footprint::default());
+        if routing.needs_all {
+            return None;
+        }
+        self.with_event(ring, parameters, 0, |event, home| {
+            routing.keys.iter().for_each(|key| footprint.add(ring, &event.values[*key]));
+            let former = routing.holders.iter().filter_map(|key| former_partition(ring, &event.values[*key]));
+            footprint.partitions = footprint.partitions.union(former.collect());
+            match (event.id, routing.decision_ids) {
+                (Some(id), Some(_)) => footprint.add_bytes(ring, &id),
+                (Some(id), None) => footprint.add_in(home, id),
+                (None, _) => {}
+            }
+        });
+        if footprint.partitions.is_empty() {
+            // The call is invalid, and only has to report that.
+            footprint.partitions.insert(self.partition_of(ring, parameters).unwrap_or(0));
+        }
+        Some(footprint)
+    }
+
+    /// Returns the lookups of a decision at `now_us` that may have to read from disk.
+    pub fn reads(&self, ring: &Ring, parameters: &[u8], now_us: i64) -> Vec<KeyRead> {
+        let (routing, mut reads) = (&self.trigger.routing, Vec::new());
+        self.with_event(ring, parameters, now_us, |event, home| {
+            reads.extend(routing.histories.iter().filter_map(|history| {
+                let key = event.values[history.key].clone();
+                let from_us = history.reach_us.map_or(i64::MIN, |it| event.at_us.saturating_sub(it));
+                let partition = ring.partition_of_value(&key)?;
+                Some(KeyRead { partition, table: history.table, key, times: from_us..=event.at_us })
+            }));
+            let Some(id) = event.id else { return };
+            let decisions = (home, self.sources.system_tables.table_id(TollgateDecisions::ID));
+            let ids = routing.decision_ids.map(|table| (ring.partition_of_bytes(&id), table));
+            reads.extend([decisions].into_iter().chain(ids).map(|(partition, table)| KeyRead {
+                partition,
+                table,
+                key: Value::Varbinary(id.to_vec()),
+                times: i64::MIN..=i64::MAX,
+            }));
+        });
+        reads
+    }
+
+    /// Calls `work` with the event and its partition, unless the parameters are invalid.
+    fn with_event(&self, ring: &Ring, parameters: &[u8], now_us: i64, work: impl FnOnce(&Event, u16)) {
+        Buffers::with(|buffers| {
+            let values = std::mem::take(&mut buffers.event);
+            if let Ok(event) =
+                event_parameters::read_event(&self.event, &self.trigger, parameters, now_us, values)
+                && let Some(home) = ring.partition_of_value(&event.values[self.event.home])
+            {
+                work(&event, home);
+                buffers.event = event.values;
+            }
+        });
+    }
+}
+
+/// Returns the footprint of a call about one entity, whose key a user has entered.
+pub(crate) fn key_footprint(entity: &EntityPath, ring: &Ring, key: &str) -> Option<Footprint> {
+    let mut footprint = Footprint::default();
+    footprint.add(ring, &entity.key(key).ok()?);
+    Some(footprint)
+}
+
+/// Returns the other partition that may hold ledger entries of a numeric key. Entries do not move when the
+/// key's column changes between an integer and a string type, which hash differently.
+pub(super) fn former_partition(ring: &Ring, key: &Value) -> Option<u16> {
+    let former = match key {
+        Value::Varchar(text) => ring.partition_of_int(text.parse().ok()?),
+        number => ring.partition_of_bytes(number.as_integer()?.to_string().as_bytes()),
+    };
+    (ring.partition_of_value(key) != Some(former)).then_some(former)
+}
