@@ -4,23 +4,28 @@
 //! Each event therefore sees windows, lists, labels and ledgers as they were at the time, and a changed
 //! decision affects the events after it.
 //!
-//! Single-partition policies are replayed one partition at a time, which needs much less memory.
+//! Single-partition policies are replayed one partition at a time, which needs much less memory. The
+//! private store moves its history tables to temporary files as they grow.
 
 use crate::{
     HistorySnapshot, Labels, NestedProgress, Period, Progress,
-    chronology::{Change, Chronology, EventDigest, PastDecision, SharedHistory, event_fingerprint, paced},
+    chronology::{Change, Chronology, PastDecision, SharedHistory},
     gaps::Gaps,
     import,
-    label_replay::LabelReplay,
+    label_replay::{LabelReplay, LabelSchedule},
     metrics::{Comparison, Sample},
     policies_with_decisions,
     results::{BacktestResult, PolicyBacktest},
     scores::{Observed, RankingOptions, Scores},
+    spill::{Scratch, or_raise},
+    undecided::undecided_rows,
 };
-use rustc_hash::{FxHashMap, FxHashSet};
+use rustc_hash::FxHashMap;
 use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    sync::Arc,
 };
 use tollgate_cel::Observations;
 use tollgate_procedures::{
@@ -46,12 +51,15 @@ use tollgate_rules::{
     },
 };
 use tollgate_schema::{
-    catalog::{TableDef, TableId},
+    catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     record::{column_value, default_value},
-    row::RowRef,
     value::Value,
 };
-use tollgate_storage::{Extent, RowPrefetch, Store, WriteError, dynamic, prefetch_bytes, typed::Access};
+use tollgate_storage::{
+    Extent, RowPrefetch, Store, WriteError, dynamic, prefetch_bytes,
+    tier::{DiskWriter, FlushOptions, SegmentCache},
+    typed::Access,
+};
 
 /// The parameters of a backtest.
 pub struct Backtest<'a> {
@@ -103,8 +111,17 @@ pub(crate) struct Measurements<'a> {
 }
 
 impl<'a> Measurements<'a> {
-    pub(crate) fn new(policy: &'a Policy, ranking: &RankingOptions) -> Measurements<'a> {
-        Measurements { policy, comparison: Comparison::default(), differing: 0, scores: Scores::new(ranking) }
+    pub(crate) fn new(
+        policy: &'a Policy,
+        ranking: &RankingOptions,
+        scratch: &Rc<dyn Scratch>,
+    ) -> Measurements<'a> {
+        Measurements {
+            policy,
+            comparison: Comparison::default(),
+            differing: 0,
+            scores: Scores::new(ranking, scratch),
+        }
     }
 
     pub(crate) fn record(&mut self, event: &Replayed<'_>) {
@@ -155,7 +172,8 @@ impl Backtest<'_> {
         let policies = policies_with_decisions(&all, self.pack)?;
         self.ranking.check(&policies)?;
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
-        let mut tallies: Vec<_> = policies.iter().map(|policy| self.tally(policy)).collect();
+        let mut tallies: Vec<_> =
+            policies.iter().map(|policy| self.tally(policy, &snapshot.scratch)).collect();
         let (is_ordered, mut gaps) = (consumer.is_some(), Gaps::default());
         if let Some((name, consumer)) = consumer
             && let Some(tally) = tallies.iter_mut().find(|tally| tally.policy.id.name == name)
@@ -172,15 +190,15 @@ impl Backtest<'_> {
                     &mut gaps,
                     &mut NestedProgress(progress),
                 )?;
-                progress.advance((partition.decisions() - replay.chronology.decisions.len()) as u64)?;
+                progress.advance((partition.decisions() - replay.chronology.count) as u64)?;
                 replay.run(&mut tallies, progress)?;
             }
         } else {
             let replay = self.prepare(snapshot, &shared, &mut tallies, &mut gaps, progress)?;
-            progress.begin("judging", Some(replay.chronology.decisions.len() as u64));
+            progress.begin("judging", Some(replay.chronology.count as u64));
             replay.run(&mut tallies, progress)?;
         }
-        let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect(), progress);
+        let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect());
         result.warnings.extend(gaps.check(self.pack, self.candidate.is_none())?);
         result.warnings.extend(policies.iter().filter_map(|policy| {
             let columns = policy.event.changed_inputs(&self.active.get(self.pack, &policy.id.name)?.event)?;
@@ -193,14 +211,14 @@ impl Backtest<'_> {
         Ok(result)
     }
 
-    fn tally<'p>(&self, policy: &'p Policy) -> PolicyResults<'p> {
+    fn tally<'p>(&self, policy: &'p Policy, scratch: &Rc<dyn Scratch>) -> PolicyResults<'p> {
         let active = self.active.get(self.pack, &policy.id.name).filter(|_| !self.reinstates);
         let demoted = active
             .iter()
             .flat_map(|known| guards::demoted_in(&policy.logic, known))
             .map(|(rule, _)| &*policy.logic.rules[rule].name);
         let ((labels, buffers), measurements) =
-            (Default::default(), Measurements::new(policy, &self.ranking));
+            (Default::default(), Measurements::new(policy, &self.ranking, scratch));
         PolicyResults { policy, demoted: demoted.collect(), labels, measurements, consumer: None, buffers }
     }
 
@@ -247,7 +265,7 @@ impl Backtest<'_> {
             tally.labels = snapshot.labels(tally.policy, progress)?;
         }
         let catalog = self.candidate.map_or(snapshot.catalog(), |candidate| candidate);
-        let mut sandbox = Sandbox { store: Store::new(catalog.clone()), effects: Vec::new() };
+        let mut sandbox = Sandbox::new(catalog, &snapshot.scratch);
         // Initial list entries also apply to events that predate the list.
         if self.candidate.is_some() {
             lists::create_missing(&mut sandbox.store, &self.initial_lists(&policies, &chronology), 0)?;
@@ -255,11 +273,12 @@ impl Backtest<'_> {
         let readers: Vec<&Policy> = policies.iter().copied().chain(historical.values().flatten()).collect();
         sandbox.load(snapshot, &readers, &chronology, gaps, progress)?;
         let reads_labels = readers.iter().any(|policy| !policy.sources.labeled.is_empty());
-        gaps.stored += chronology.decisions.len();
+        gaps.stored += chronology.count;
         gaps.imported += chronology.imported;
         gaps.has_events_in_period |= !chronology.rulesets.is_empty();
         gaps.without_label_time += if reads_labels { chronology.without_label_time } else { 0 };
-        Ok(Replay { chronology, historical, sandbox, reads_labels })
+        let labels = LabelSchedule::new(snapshot, &chronology, reads_labels, progress)?;
+        Ok(Replay { chronology, historical, sandbox, labels, reads_labels })
     }
 
     /// Returns the lists with their initial entries. A deployment does not add new initial entries to an
@@ -300,11 +319,7 @@ impl Backtest<'_> {
         chronology.rulesets.iter().filter(|_| self.candidate.is_none()).map(compile).collect()
     }
 
-    pub(crate) fn result(
-        &self,
-        tallies: Vec<Measurements<'_>>,
-        progress: &mut dyn Progress,
-    ) -> BacktestResult {
+    pub(crate) fn result(&self, tallies: Vec<Measurements<'_>>) -> BacktestResult {
         let (mut policies, mut guards) = (Vec::new(), ByRule::new());
         let mut warnings = Vec::new();
         for Measurements { policy, mut comparison, differing, scores } in tallies {
@@ -320,7 +335,7 @@ impl Backtest<'_> {
                 comparison: comparison.result(),
                 policy: policy.id.name.clone(),
                 differing,
-                scores: scores.finish(policy, comparison.after.period_days(), progress),
+                scores: scores.finish(policy, comparison.after.period_days()),
                 has_baseline: before > 0,
                 review_capacity: policy.outputs.reviews_per_day,
             });
@@ -344,44 +359,44 @@ struct Replay<'v> {
     /// The historical policies, used if there is no candidate.
     historical: FxHashMap<Ruleset, Vec<Policy>>,
     sandbox: Sandbox,
+    labels: LabelSchedule,
     reads_labels: bool,
 }
 
 impl Replay<'_> {
     /// Replays the history, and reports one progress step per decision.
     fn run(mut self, tallies: &mut [PolicyResults<'_>], progress: &mut dyn Progress) -> Result<(), Abort> {
-        let Chronology { decisions, changes, .. } = &self.chronology;
+        let chronology @ Chronology { changes, end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
-        let end = decisions.iter().rposition(|decision| decision.is_in_period).map_or(0, |last| last + 1);
         let (mut changes, mut labels) =
-            (changes.iter().peekable(), LabelReplay::new(&self.chronology, &policies));
-        for (position, decision) in decisions[..end].iter().enumerate() {
-            progress.step()?;
-            if position % RowPrefetch::KEYS == 0 {
-                self.sandbox.prefetch(&decisions[position..], &policies);
-            }
-            while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us) {
-                progress.advance(0)?;
-                self.sandbox.apply(change, *at_us, &policies)?;
-            }
-            if self.reads_labels && decision.is_in_period {
-                labels.advance(position, progress)?;
-                while labels.write_next(&mut self.sandbox.store)? {
+            (changes.iter().peekable(), LabelReplay::new(&self.labels, &policies));
+        let mut decisions = chronology.decisions().take_while(|it| Some(it.position) <= *end).peekable();
+        let mut left = chronology.count;
+        while decisions.peek().is_some() {
+            let batch = Vec::from_iter(decisions.by_ref().take(RowPrefetch::KEYS));
+            self.sandbox.prefetch(&batch, &policies)?;
+            left -= batch.len();
+            for decision in &batch {
+                progress.step()?;
+                while let Some((at_us, change)) = changes.next_if(|(at_us, _)| *at_us < decision.decided_us())
+                {
                     progress.advance(0)?;
-                    self.sandbox.commit();
+                    self.sandbox.apply(change, *at_us, &policies)?;
                 }
+                if self.reads_labels && decision.is_in_period() {
+                    labels.advance(decision)?;
+                    while labels.write_next(&mut self.sandbox.store)? {
+                        progress.advance(0)?;
+                        self.sandbox.commit();
+                    }
+                }
+                let tally = &mut tallies[decision.policy()];
+                self.sandbox.decide(decision, tally, &self.historical, &labels).map_err(|error| {
+                    Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id())))
+                })?;
             }
-            let done = self.sandbox.decide(
-                decision,
-                &mut tallies[usize::from(decision.policy)],
-                &self.historical,
-                &labels,
-            );
-            done.map_err(|error| {
-                Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id())))
-            })?;
         }
-        progress.advance((decisions.len() - end) as u64)
+        progress.advance(left as u64)
     }
 }
 
@@ -389,25 +404,56 @@ impl Replay<'_> {
 struct Sandbox {
     store: Store,
     effects: Vec<u8>,
+    /// The size of the effects since the last flush, which approximates the growth of the store.
+    written_bytes: usize,
+    scratch: Rc<dyn Scratch>,
+    disk: Option<(Box<dyn DiskWriter>, Arc<SegmentCache>)>,
 }
 
 impl Sandbox {
+    fn new(catalog: &Arc<Catalog>, scratch: &Rc<dyn Scratch>) -> Sandbox {
+        let store = Store::new(catalog.clone());
+        Sandbox { store, effects: Vec::new(), written_bytes: 0, scratch: scratch.clone(), disk: None }
+    }
+
     /// Discards the undo log and the effects, which a backtest does not need.
     fn commit(&mut self) {
         self.store.release_to(self.store.mark());
         self.effects.clear();
         self.store.drain_effects_into(&mut self.effects);
+        self.written_bytes += self.effects.len();
+        if self.written_bytes > self.scratch.buffer_bytes() {
+            self.flush();
+        }
+    }
+
+    /// Moves the rows of all history tables to temporary storage.
+    fn flush(&mut self) {
+        let Sandbox { store, scratch, disk, .. } = self;
+        let (writer, cache) = disk
+            .get_or_insert_with(|| (scratch.create(), SegmentCache::new(2 * scratch.buffer_bytes() as u64)));
+        let histories = (0..).zip(&store.catalog().tables).filter_map(|(id, table)| {
+            matches!(table.kind, TableKind::Table(TableOrganization::History { .. })).then_some(id)
+        });
+        let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
+        let flush = or_raise(store.freeze().flush(options, &mut **writer));
+        store.install(flush);
+        store.release_to(store.mark());
+        drop(store.take_replaced());
+        self.written_bytes = 0;
     }
 
     /// Prefetches the data for the next decisions.
-    fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) {
+    fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) -> Result<(), Abort> {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
         let mut rows = RowPrefetch::default();
-        for decision in next.iter().take(RowPrefetch::KEYS) {
-            prefetch_bytes(decision.strings);
-            rows.add(&self.store, policies[usize::from(decision.policy)].event.table, decision.key, EXTENT);
+        next.iter().for_each(|decision| prefetch_bytes(&decision.entry));
+        for decision in next {
+            let policy = policies[decision.policy()];
+            rows.add(&self.store, policy.event.table, decision.key_tag(policy)?, EXTENT);
         }
         rows.run();
+        Ok(())
     }
 
     /// Copies the rows that rules read but that no replayed decision writes. They can be loaded up front
@@ -427,23 +473,28 @@ impl Sandbox {
             let Some(source) = snapshot.catalog().find(&self.store.catalog().table(id).name) else {
                 continue;
             };
-            let mut rows = match policies.iter().find(|policy| policy.event.table == id) {
-                Some(policy) => undecided_rows(snapshot, source, policy, policies, chronology, progress)?,
-                None => snapshot.rows(source).collect(),
-            };
-            gaps.undecided_rows += if written.contains(&id) { rows.len() } else { 0 };
-            if !read.contains(&id) || rows.is_empty() {
+            let writer = policies.iter().find(|policy| policy.event.table == id);
+            let undecided = writer
+                .map(|policy| undecided_rows(snapshot, source, policy, policies, chronology, progress))
+                .transpose()?;
+            let count = undecided.as_ref().map(|rows| rows.iter().count());
+            gaps.undecided_rows += count.unwrap_or(0);
+            if !read.contains(&id) || count.unwrap_or_else(|| snapshot.count(source)) == 0 {
                 continue;
             }
-            let source = snapshot.catalog().table(source);
+            let (rows, source) = (snapshot.rows(source), snapshot.catalog().table(source));
             if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|it| it.path.table == id) {
                 gaps.copied_labels.insert(source.name.clone());
             }
             let target = self.store.catalog().table(id).visible().to_vec();
             let columns: Vec<_> = target.iter().map(|column| (source.column(&column.name), column)).collect();
-            // History tables are scanned newest first, but inserting oldest first is fastest.
-            while let Some(row) = rows.pop() {
+            let mut wanted = undecided.as_ref().map(|rows| rows.iter().peekable());
+            for (index, row) in (0..).zip(rows) {
                 progress.step()?;
+                if wanted.as_mut().is_some_and(|rows| rows.next_if(|(key, _)| *key == [index]).is_none()) {
+                    continue;
+                }
+                let row = row.row();
                 let values = columns.iter().map(|(index, column)| {
                     index.map_or_else(|| default_value(column, 0), |index| column_value(source, row, index))
                 });
@@ -513,10 +564,10 @@ impl Sandbox {
             .flatten()
             .find(|policy| policy.id.name == decision.policy);
         let (policy, now_us, mut hits) =
-            (original_policy.unwrap_or(tally.policy), past_decision.decided_us, None);
+            (original_policy.unwrap_or(tally.policy), past_decision.decided_us(), None);
         decision.adapt_to(&policy.event);
         // Events in the period can read the computed columns of those before it.
-        if past_decision.is_in_period || historical.is_empty() && policy.event.has_computed_outputs() {
+        if past_decision.is_in_period() || historical.is_empty() && policy.event.has_computed_outputs() {
             let mark = self.store.mark();
             self.restore_rows(policy, decision);
             let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
@@ -535,14 +586,15 @@ impl Sandbox {
             self.store.rollback_to(mark);
             let (id, observations) = (&decided.id, &tally.buffers.observations);
             let label = tally.labels.get(id, &event[policy.home()]);
+            let label = label.as_deref();
             let replayed = Replayed { policy, id, decision, label, evaluation: &evaluation, observations };
             match &mut tally.consumer {
-                _ if !past_decision.is_in_period => {}
+                _ if !past_decision.is_in_period() => {}
                 Some(consumer) => consumer(&replayed)?,
                 None => tally.measurements.record(&replayed),
             }
             decision.extras.computed = policy.logic.computed_values(event, at_us, observations)?;
-            if past_decision.is_in_period {
+            if past_decision.is_in_period() {
                 (decision.evaluation, decision.observations, hits) =
                     (evaluation, Cow::default(), Some(found.counted));
             }
@@ -606,84 +658,4 @@ fn tables_read(policies: &[&Policy]) -> BTreeSet<TableId> {
         }
     }
     tables
-}
-
-/// Returns the rows of an event table that have no stored decision, in the order of
-/// [`HistorySnapshot::rows`].
-///
-/// Most tables have no such rows, so this first compares a digest of the rows with a digest of the decisions.
-/// If they differ, it merges two sorted fingerprint lists, which causes fewer CPU cache misses than a lookup
-/// per row.
-fn undecided_rows<'v>(
-    snapshot: &HistorySnapshot<'v>,
-    id: TableId,
-    policy: &Policy,
-    policies: &[&Policy],
-    chronology: &Chronology<'_>,
-    progress: &mut dyn Progress,
-) -> Result<Vec<RowRef<'v>>, Abort> {
-    let table = snapshot.catalog().table(id);
-    let [key, time] =
-        [policy.home(), policy.event.time].map(|value| table.column(&policy.event.names[value]));
-    let (key, time) = key.zip(time).ok_or_else(|| {
-        Abort::user(format!("past events of {} have no entity key or time column", policy.id.name))
-    })?;
-    let fingerprint_of = |row| match column_value(table, row, time) {
-        Value::Timestamp(at_us) => Some(event_fingerprint(policy, at_us, &column_value(table, row, key))),
-        _ => None,
-    };
-    let (has_strings, mut digest) =
-        (table.columns[key].column_type.fixed_width().is_none(), EventDigest::default());
-    snapshot.visit(id, has_strings, progress, |row| {
-        fingerprint_of(row).into_iter().for_each(|mark| digest.add(mark));
-        Ok(())
-    })?;
-    if chronology.digests.get(&policy.event.table) == Some(&digest) {
-        return Ok(Vec::new());
-    }
-    let mut decided = chronology.fingerprints(policies, progress)?;
-    let mut fingerprints = Vec::with_capacity(digest.count);
-    snapshot.visit(id, has_strings, progress, |row| {
-        fingerprints.extend(fingerprint_of(row));
-        Ok(())
-    })?;
-    fingerprints.sort_unstable_by(paced(progress, |mark| *mark));
-    decided.sort_unstable_by(paced(progress, |mark| *mark));
-    // Find the fingerprints with more rows than decisions. If a fingerprint has `n` decisions, its `n` newest
-    // rows are assumed to be the decided ones.
-    let (mut wanted, mut decided) = (FxHashMap::default(), decided.iter().peekable());
-    for equal in fingerprints.chunk_by(|one, other| one == other) {
-        progress.pace();
-        while decided.next_if(|known| **known < equal[0]).is_some() {}
-        let decisions = std::iter::from_fn(|| decided.next_if_eq(&&equal[0])).count();
-        wanted.extend((decisions < equal.len()).then_some((equal[0], decisions)));
-    }
-    drop(fingerprints);
-    let mut rows = Vec::new();
-    if wanted.is_empty() {
-        return Ok(rows);
-    }
-    // Among rows with the same fingerprint, event IDs identify the decided ones more reliably than order
-    // does.
-    let mut ids = FxHashSet::default();
-    let id_column = policy.event.id.and_then(|value| table.column(&policy.event.names[value]));
-    if id_column.is_some() && wanted.values().any(|decisions| *decisions > 0) {
-        let decisions = chronology.decisions.iter().zip(chronology.fingerprints(policies, progress)?);
-        ids.extend(
-            decisions.filter(|(_, mark)| wanted.contains_key(mark)).map(|(decision, _)| decision.id()),
-        );
-    }
-    let lacks_decision = |row| {
-        let own = id_column.map(|column| column_value(table, row, column)).filter(|own| !own.is_null());
-        own.is_some_and(|own| !ids.contains(&policy.event.decision_id(&own.to_string())))
-    };
-    for row in snapshot.rows(id) {
-        progress.step()?;
-        match fingerprint_of(row).and_then(|mark| wanted.get_mut(&mark)) {
-            Some(decisions) if *decisions > 0 && !lacks_decision(row) => *decisions -= 1,
-            Some(_) => rows.push(row),
-            None => {}
-        }
-    }
-    Ok(rows)
 }

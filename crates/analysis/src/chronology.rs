@@ -2,10 +2,13 @@
 //! Transaction timestamps increase strictly within a partition, so sorting by them restores the execution
 //! order. Imported events are ordered by event time, and then by the order of their import.
 
-use crate::{HistorySnapshot, Period, Progress, rows_of};
+use crate::{
+    HistorySnapshot, Period, Progress, rows_of,
+    spill::{Sorted, Sorter, ordered, signed},
+};
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
-use smallvec::SmallVec;
 use std::{
+    borrow::Cow,
     cmp::Ordering,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
 };
@@ -13,8 +16,7 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{
         TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries, TollgateFormerEntriesRef,
-        TollgateLabels, TollgateLabelsRef, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-        TollgateListsRef,
+        TollgateLedgers, TollgateLedgersRef, TollgateLists, TollgateListsRef,
     },
 };
 use tollgate_rules::{
@@ -28,34 +30,62 @@ use tollgate_rules::{
     },
 };
 use tollgate_schema::{catalog::TableId, row::RowRef, types::VARCHAR_DEFAULT, value::Value};
-use tollgate_storage::{KeyTag, prefetch_bytes};
+use tollgate_storage::KeyTag;
 
-/// A reference to a stored decision. A backtest holds one per decision, so the struct is kept small: large
-/// allocations add latency to live calls.
-pub(crate) struct PastDecision<'v> {
-    pub(crate) decided_us: i64,
-    /// The variable-length part of the row: the ID and the encoded decision.
-    pub(crate) strings: &'v [u8],
-    /// The index of the policy.
-    pub(crate) policy: u16,
-    /// The key tag of the first entity, for prefetching.
-    pub(crate) key: KeyTag,
-    /// Whether to reevaluate the decision. Other decisions only contribute their event rows.
-    pub(crate) is_in_period: bool,
+/// The sort key of a decision: its time, the time and index of its import, and a sequence number.
+pub(crate) type Position = [u64; 4];
+
+/// A stored decision in a [`Chronology`].
+pub(crate) struct PastDecision<'c> {
+    pub(crate) position: Position,
+    /// The policy index, the partition index and the period flag as 16-bit integers, followed by the
+    /// variable-length part of the decision's row.
+    pub(crate) entry: Cow<'c, [u8]>,
 }
 
-impl<'v> PastDecision<'v> {
+impl PastDecision<'_> {
+    fn field(&self, index: usize) -> u16 {
+        u16::from_le_bytes(self.entry.as_chunks().0[index])
+    }
+
+    /// Returns the index of the policy.
+    pub(crate) fn policy(&self) -> usize {
+        self.field(0).into()
+    }
+
+    /// Returns the index of the partition among those that are replayed together.
+    pub(crate) fn partition(&self) -> u64 {
+        self.field(1).into()
+    }
+
+    /// Returns whether to reevaluate the decision. Other decisions only contribute their event rows.
+    pub(crate) fn is_in_period(&self) -> bool {
+        self.field(2) == 1
+    }
+
+    pub(crate) fn decided_us(&self) -> i64 {
+        signed(self.position[0])
+    }
+
     pub(crate) fn id(&self) -> DecisionId {
         id_of(self.row().id())
     }
 
-    pub(crate) fn bytes(&self) -> &'v [u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         self.row().decision()
     }
 
+    /// Returns the key tag of the first entity, for prefetching.
+    pub(crate) fn key_tag(&self, policy: &Policy) -> Result<KeyTag, Abort> {
+        let key = &DecisionHeader::read(self.bytes())?.value_at(&policy.event, policy.home())?;
+        Ok(key
+            .as_integer()
+            .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer))
+    }
+
     /// Reconstructs the row, with both timestamp columns set to zero.
-    fn row(&self) -> TollgateDecisionsRef<'v> {
-        RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: self.strings }.into()
+    fn row(&self) -> TollgateDecisionsRef<'_> {
+        RowRef { fixed: &[0; 2 * size_of::<i64>()], tail: &self.entry[size_of::<[u16; 3]>()..] }.into()
     }
 }
 
@@ -70,12 +100,12 @@ pub(crate) enum Change<'v> {
 
 #[derive(Default)]
 pub(crate) struct Chronology<'v> {
-    pub(crate) decisions: Vec<PastDecision<'v>>,
+    decisions: Option<Sorted<4>>,
+    /// The number of decisions.
+    pub(crate) count: usize,
+    /// The position of the last decision in the period.
+    pub(crate) end: Option<Position>,
     pub(crate) changes: Vec<(i64, Change<'v>)>,
-    /// The rows of the label table, each with the index of its decision, sorted by that index and by time.
-    pub(crate) labels: Vec<(usize, TollgateLabelsRef<'v>)>,
-    /// Whether any decision has its own label log.
-    pub(crate) has_label_logs: bool,
     /// Whether the original decisions are to be reproduced. They saw imported events only after the import.
     pub(crate) is_verification: bool,
     /// The number of imported events.
@@ -91,7 +121,7 @@ pub(crate) struct Chronology<'v> {
 /// An order-independent digest of event fingerprints, for comparing two lists without sorting.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct EventDigest {
-    pub(crate) count: usize,
+    count: usize,
     sum: u64,
 }
 
@@ -115,10 +145,7 @@ pub(crate) fn event_fingerprint(policy: &Policy, at_us: i64, key: &Value) -> (i6
 
 /// Returns a comparator by `key` that yields periodically. Sorting millions of items takes about a second and
 /// must not starve live decisions.
-pub(crate) fn paced<T, K: Ord>(
-    progress: &mut dyn Progress,
-    key: impl Fn(&T) -> K,
-) -> impl FnMut(&T, &T) -> Ordering {
+fn paced<T, K: Ord>(progress: &mut dyn Progress, key: impl Fn(&T) -> K) -> impl FnMut(&T, &T) -> Ordering {
     let mut comparisons = 0_u8;
     move |one, other| {
         comparisons = comparisons.wrapping_add(1);
@@ -140,112 +167,44 @@ impl<'v> Chronology<'v> {
     ) -> Result<Chronology<'v>, Abort> {
         let mut chronology =
             Chronology { changes: shared.lists.clone(), is_verification, ..Chronology::default() };
-        // Reserve the maximum up front. Untouched pages use no memory, and growing would copy repeatedly.
-        chronology.decisions.reserve_exact(snapshot.decisions());
-        snapshot.visit_decisions(progress, |row| {
-            let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
-            let decision = DecisionHeader::read(row.decision())?;
-            let Some(position) = policy_position(policies, &decision) else { return Ok(()) };
-            let (policy, DecisionExtras { import, labels, .. }) = (policies[position], decision.extras()?);
-            chronology.has_label_logs |= !labels.is_empty();
-            chronology.imported += usize::from(import.is_some());
-            let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
-            chronology.without_label_time += usize::from(import.is_some() && lacks_time);
-            let (decided_us, is_in_period) = match import.filter(|_| is_verification) {
-                Some(import) => (if import.is_adopted { 0 } else { import.imported_us }, false),
-                None => (row.at(), period.contains(&decision.at_us)),
-            };
-            let key = &decision.value_at(&policy.event, policy.home())?;
-            let fingerprint = event_fingerprint(policy, decision.at_us, key);
-            chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
-            let key = key
-                .as_integer()
-                .map_or_else(|| KeyTag::of_encoded(&encoded(key, VARCHAR_DEFAULT)), KeyTag::of_integer);
-            chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
-            let policy = position as u16;
-            chronology.decisions.push(PastDecision { decided_us, strings, policy, key, is_in_period });
-            Ok(())
-        })?;
-        // Live decisions with equal timestamps are in different partitions, so their order does not matter.
-        chronology
-            .decisions
-            .sort_unstable_by(paced(progress, |decision: &PastDecision<'_>| decision.decided_us));
-        if chronology.imported > 0 {
-            for ties in chronology.decisions.chunk_by_mut(|one, other| one.decided_us == other.decided_us) {
-                ties.sort_by_cached_key(|decision| {
-                    progress.pace();
-                    DecisionHeader::read(decision.bytes()).ok()?.extras().ok()?.import
-                });
-            }
+        let mut decisions = Sorter::new(&snapshot.scratch);
+        progress.begin("reading decisions", Some(snapshot.decisions() as u64));
+        for (index, partition) in (0..).zip(snapshot.partitions()) {
+            partition.visit(snapshot.tables.table_id(TollgateDecisions::ID), true, progress, |row| {
+                let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
+                let decision = DecisionHeader::read(row.decision())?;
+                let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
+                let (policy, DecisionExtras { import, labels, .. }) = (policies[number], decision.extras()?);
+                chronology.imported += usize::from(import.is_some());
+                let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
+                chronology.without_label_time += usize::from(import.is_some() && lacks_time);
+                let (decided_us, is_in_period) = match import.filter(|_| is_verification) {
+                    Some(import) => (if import.is_adopted { 0 } else { import.imported_us }, false),
+                    None => (row.at(), period.contains(&decision.at_us)),
+                };
+                let key = &decision.value_at(&policy.event, policy.home())?;
+                let fingerprint = event_fingerprint(policy, decision.at_us, key);
+                chronology.digests.entry(policy.event.table).or_default().add(fingerprint);
+                chronology.rulesets.extend(is_in_period.then_some(decision.ruleset));
+                // Live decisions with equal timestamps share no partition, so their order does not matter.
+                let origin = import.map_or([0; 2], |it| [it.imported_us, it.position.into()].map(ordered));
+                let position = [ordered(decided_us), origin[0], origin[1], decisions.inserts()];
+                chronology.end = chronology.end.max(is_in_period.then_some(position));
+                let fields = [number as u16, index, is_in_period.into()].map(u16::to_le_bytes);
+                decisions.insert(position, &[fields.as_flattened(), strings]);
+                Ok(())
+            })?;
         }
-        chronology.add_labels(snapshot, progress);
-        chronology
-            .labels
-            .sort_unstable_by(paced(progress, |(position, label): &(usize, TollgateLabelsRef<'_>)| {
-                (*position, label.at())
-            }));
+        (chronology.count, chronology.decisions) = (decisions.inserts() as usize, Some(decisions.finish()));
         chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
         Ok(chronology)
     }
 
-    /// Returns the event fingerprint of each decision.
-    pub(crate) fn fingerprints(
-        &self,
-        policies: &[&Policy],
-        progress: &mut dyn Progress,
-    ) -> Result<Vec<(i64, u64)>, Abort> {
-        let mut fingerprints = Vec::with_capacity(self.decisions.len());
-        for (_, decision) in self.with_prefetch() {
-            progress.step()?;
-            let (policy, header) =
-                (policies[usize::from(decision.policy)], DecisionHeader::read(decision.bytes())?);
-            fingerprints.push(event_fingerprint(
-                policy,
-                header.at_us,
-                &header.value_at(&policy.event, policy.home())?,
-            ));
-        }
-        Ok(fingerprints)
-    }
-
-    /// Enumerates the decisions while prefetching the row data of upcoming ones.
-    fn with_prefetch(&self) -> impl Iterator<Item = (usize, &PastDecision<'v>)> {
-        const AHEAD: usize = 8;
-        self.decisions.iter().enumerate().inspect(|(position, _)| {
-            self.decisions.get(position + AHEAD).into_iter().for_each(|next| prefetch_bytes(next.strings));
-        })
-    }
-
-    fn add_labels(&mut self, snapshot: &HistorySnapshot<'v>, progress: &mut dyn Progress) {
-        let [labels, decisions] =
-            [TollgateLabels::ID, TollgateDecisions::ID].map(|id| snapshot.tables.table_id(id));
-        let ids = snapshot.rows(labels).map(|row| id_of(TollgateLabelsRef::from(row).id()));
-        let mut positions: FxHashMap<_, SmallVec<[usize; 2]>> = ids.map(|id| (id, SmallVec::new())).collect();
-        if positions.is_empty() {
-            return;
-        }
-        for (position, decision) in self.with_prefetch() {
-            progress.pace();
-            positions.get_mut(&decision.id()).into_iter().for_each(|known| known.push(position));
-        }
-        // An ID can occur in several partitions. A label belongs to the decision in its own partition.
-        let is_shared = |row: &RowRef<'_>| {
-            positions.get(TollgateDecisionsRef::from(*row).id()).is_some_and(|all| all.len() > 1)
-        };
-        let has_shared_ids = positions.values().any(|all| all.len() > 1);
-        for partition in snapshot.snapshots {
-            let local =
-                rows_of(partition, decisions).take_while(|_| has_shared_ids).inspect(|_| progress.pace());
-            let local: FxHashSet<&[u8]> = local.filter(is_shared).map(|row| row.tail).collect();
-            for label in rows_of(partition, labels).map(TollgateLabelsRef::from) {
-                let all = &positions[label.id()];
-                let matching =
-                    all.iter().find(|at| all.len() == 1 || local.contains(self.decisions[**at].strings));
-                self.labels.extend(matching.map(|position| (*position, label)));
-            }
-        }
+    /// Returns the decisions in execution order.
+    pub(crate) fn decisions(&self) -> impl Iterator<Item = PastDecision<'_>> {
+        self.decisions.iter().flat_map(Sorted::iter).map(|(position, entry)| PastDecision { position, entry })
     }
 
     fn add_ledgers(&mut self, snapshot: &HistorySnapshot<'v>, shared: &SharedHistory<'_>, pack: &str) {

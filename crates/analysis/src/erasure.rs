@@ -1,7 +1,7 @@
 //! Data erasure: finds and deletes the rows that a pack stores about one entity (the *subject*). A second
 //! search that finds nothing verifies the erasure. This module does not modify the WAL, snapshots or backups.
 
-use crate::{HistorySnapshot, Progress, rows_of};
+use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,9 +21,9 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     compile::reason_templates,
-    model::{DecisionId, EntityPath, ListUse, text_of},
+    model::{DecisionId, EntityPath, ListUse, SystemTables, text_of},
     parse_id,
-    runtime::{lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
+    runtime::{decision_ids, lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::{
     catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
@@ -225,12 +225,14 @@ impl Search<'_, '_> {
             let texts =
                 if table.is_stream() && key.len() >= WORD_BYTES_MIN { table.columns.len() } else { 0 };
             if (!columns.is_empty() || texts > 0) && !table.is_view() {
-                self.table(id, |row| {
+                let is_match = |row: RowRef<'_>| {
                     let value = |column| column_value(table, row, column);
                     columns.iter().any(|column| is_key(&value(*column), &key))
                         || (0..texts)
                             .any(|at| matches!(value(at), Value::Varchar(text) if has_word(&text, &key)))
-                })?;
+                };
+                // A copy can outlive its source row, because each table expires at its own pace.
+                [id].into_iter().chain(catalog.copies_of(id)).try_for_each(|id| self.table(id, is_match))?;
                 if table.is_stream() {
                     self.groups(id, &columns)?;
                 }
@@ -303,9 +305,8 @@ impl Search<'_, '_> {
         let former = Vec::from_iter(paths.iter().map(|(policy, path)| (*policy, vec![path.value])));
         let mut decisions = DecisionLocations::default();
         for (partition, view) in (0..).zip(self.snapshot.snapshots) {
-            for row in rows_of(view, self.snapshot.tables.table_id(TollgateDecisions::ID))
-                .map(TollgateDecisionsRef::from)
-            {
+            for row in view.stream_rows(self.snapshot.tables.table_id(TollgateDecisions::ID)) {
+                let row = TollgateDecisionsRef::from(row.row());
                 self.progress.step()?;
                 let decision = DecisionHeader::read(row.decision())?;
                 let is_own = decision.pack == pack.name;
@@ -381,6 +382,9 @@ impl Search<'_, '_> {
 
     /// Collects the decisions with their labels, timers and reviews.
     fn decisions(&mut self, decisions: &DecisionLocations) -> Result<(), Abort> {
+        if decisions.is_empty() {
+            return Ok(());
+        }
         for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
             // The decision ID is the first column of all these tables.
             self.table_by_partition(self.snapshot.tables.table_id(table), |partition, row| {
@@ -419,14 +423,17 @@ impl Search<'_, '_> {
             definition.is_stream() || definition.is_view() && !snapshot.catalog().has_deletable_groups(table);
         for (partition, view) in (0..).zip(views) {
             let mut last_index = None;
-            for (index, row) in (0..).zip(rows_of(view, table)) {
+            for (index, row) in (0..).zip(view.stream_rows(table)) {
+                let row = row.row();
                 self.progress.step()?;
                 if !is_match(partition, row) {
                     continue;
                 }
                 last_index = Some(index);
                 let counts = if is_undeletable { &mut matches.in_streams } else { &mut matches.in_tables };
-                *counts.entry(definition.name.clone()).or_default() += 1;
+                if definition.copy_source().is_none() {
+                    *counts.entry(definition.name.clone()).or_default() += 1;
+                }
                 if !is_undeletable {
                     let [fixed, tail] = [row.fixed, row.tail].map(Bytes::copy_from_slice);
                     matches.rows.push(MatchedRow {
@@ -484,6 +491,11 @@ pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
         {
             dynamic::delete_row(store, matched.table, RowRef { fixed: &matched.fixed, tail: &matched.tail })?;
         }
+    }
+    let tables = SystemTables::new(tx.stores()[0].catalog());
+    for matched in call.matches.iter().filter(|it| it.table == tables.table_id(TollgateDecisions::ID)) {
+        let decision = TollgateDecisionsRef::from(RowRef { fixed: &matched.fixed, tail: &matched.tail });
+        decision_ids::forget(tx, &tables, &id_of(decision.id()))?;
     }
     Ok(())
 }

@@ -21,6 +21,7 @@ use tollgate_rules::{
         text_of,
     },
     runtime::{
+        decision_ids,
         label_times::Horizon,
         labels, retention,
         stored_decision::{DecisionExtras, IdentifiedDecision, ImportOrigin, LabelRecord, StoredDecision},
@@ -289,6 +290,7 @@ fn import_event(
     }
     decision.extras.labels.extend(label.map(|(_, record)| record));
     policy.sources.system_tables.insert_decision(store, &id, &decision, expires_us)?;
+    decision_ids::record(policy, partitions, home, &id, &decision)?;
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };
     Ok(RowResult { status, is_labeled: event.label.is_some(), error: None })
 }

@@ -4,11 +4,16 @@
 //! when the first event at or after that time is evaluated. If an older event follows, the label is hidden
 //! from it in the same way as from a live decision.
 
-use crate::{Progress, chronology::Chronology};
-use rustc_hash::FxHashMap;
-use smallvec::SmallVec;
-use std::{cell::OnceCell, cmp::Reverse, collections::BinaryHeap};
-use tollgate_procedures::abort::Abort;
+use crate::{
+    HistorySnapshot, Progress,
+    chronology::{Chronology, PastDecision, Position},
+    spill::{Entries, Sorted, Sorter, id_key, ordered},
+};
+use std::iter::Peekable;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{TollgateLabels, TollgateLabelsRef},
+};
 use tollgate_rules::{
     Policy,
     model::{DecisionId, LabeledHistory},
@@ -21,100 +26,160 @@ use tollgate_rules::{
 use tollgate_schema::{record::column_value, row::RowRef};
 use tollgate_storage::Store;
 
-/// Timestamps at which a decision's labels change, each with the decision's index, earliest first.
-type Queue = BinaryHeap<Reverse<(i64, usize)>>;
+/// The labeled decisions of a replay and the times at which their labels change. Every key ends with the ID
+/// and partition of a decision.
+pub(crate) struct LabelSchedule {
+    /// The policy index and the encoded decision, whose label log includes its rows in the label table.
+    decisions: Sorted<3>,
+    /// The changes that are due at an event time.
+    by_event_time: Sorted<4>,
+    /// The changes that are due after a [`Position`].
+    by_position: Sorted<7>,
+    is_verification: bool,
+}
+
+impl LabelSchedule {
+    /// Builds the schedule, which is empty unless the rules read labels.
+    pub(crate) fn new(
+        snapshot: &HistorySnapshot<'_>,
+        chronology: &Chronology<'_>,
+        reads_labels: bool,
+        progress: &mut dyn Progress,
+    ) -> Result<LabelSchedule, Abort> {
+        let (scratch, is_verification) = (&snapshot.scratch, chronology.is_verification);
+        let rows = if reads_labels { label_rows(snapshot, progress)? } else { Sorter::new(scratch).finish() };
+        let (mut decisions, mut by_event_time, mut by_position) =
+            (Sorter::new(scratch), Sorter::new(scratch), Sorter::new(scratch));
+        let (mut at_us, mut bytes) = (i64::MIN, Vec::new());
+        for past in chronology.decisions().take_while(|_| reads_labels) {
+            progress.advance(0)?;
+            let header = DecisionHeader::read(past.bytes())?;
+            let key @ [high, low, partition] = id_key(&past.id(), past.partition());
+            at_us = if past.is_in_period() { at_us.max(header.at_us) } else { at_us };
+            let own = match rows.get([high, low, partition, 0, 0]) {
+                Some(_) => Vec::from_iter(rows.with_prefix(&key).skip(1)),
+                None if header.extras()?.labels.is_empty() => continue,
+                None => Vec::new(),
+            };
+            let mut decision = StoredDecision::read(past.bytes())?;
+            // Labels go to the label table only until the decision has a log.
+            let records = own.iter().map(|(_, row)| {
+                let (fixed, tail) = row.split_at(2 * size_of::<i64>());
+                let row = TollgateLabelsRef::from(RowRef { fixed, tail });
+                LabelRecord::new(row.column_name(), row.label(), row.at())
+            });
+            decision.extras.labels.splice(..0, records);
+            // A label cannot be written before the event's row.
+            let mut after = |position: Position| {
+                let [time, import, index, sequence] = position.max(past.position);
+                by_position.insert([time, import, index, sequence, high, low, partition], &[]);
+            };
+            for record in &decision.extras.labels {
+                match record.visible_us() {
+                    Some(due_us) if due_us <= at_us => after(past.position),
+                    Some(due_us) => by_event_time.insert([ordered(due_us), high, low, partition], &[]),
+                    None => {}
+                }
+                if record.known_us.is_none() || is_verification {
+                    after([ordered(record.recorded_us), u64::MAX, 0, 0]);
+                }
+            }
+            bytes.clear();
+            decision.write(&mut bytes);
+            decisions.insert(key, &[&past.policy().to_le_bytes(), &bytes]);
+        }
+        let (by_event_time, by_position) = (by_event_time.finish(), by_position.finish());
+        Ok(LabelSchedule { decisions: decisions.finish(), by_event_time, by_position, is_verification })
+    }
+}
+
+/// Returns the rows of the label table by ID, partition and time. An empty entry precedes the rows of each
+/// decision, because a point lookup rules out a decision much faster than a range lookup.
+fn label_rows(snapshot: &HistorySnapshot<'_>, progress: &mut dyn Progress) -> Result<Sorted<5>, Abort> {
+    let mut rows = Sorter::new(&snapshot.scratch);
+    for (index, partition) in (0..).zip(snapshot.partitions()) {
+        partition.visit(snapshot.tables.table_id(TollgateLabels::ID), true, progress, |row| {
+            let label = TollgateLabelsRef::from(row);
+            let [high, low, partition] = id_key(label.id(), index);
+            rows.insert([high, low, partition, 0, 0], &[]);
+            rows.insert([high, low, partition, ordered(label.at()), rows.inserts()], &[row.fixed, row.tail]);
+            Ok(())
+        })?;
+    }
+    Ok(rows.finish())
+}
 
 /// The state of the labels during a replay.
 pub(crate) struct LabelReplay<'a> {
-    chronology: &'a Chronology<'a>,
+    schedule: &'a LabelSchedule,
     policies: &'a [&'a Policy],
-    /// The number of decisions whose labels have been queued.
-    queued: usize,
-    by_event_time: Queue,
-    by_transaction_time: Queue,
+    by_event_time: Peekable<Entries<'a, 4>>,
+    by_position: Peekable<Entries<'a, 7>>,
+    position: Position,
     /// The latest event time so far.
     at_us: i64,
     /// The transaction time of the current decision.
     now_us: i64,
     /// The horizon of the labels applied so far.
     horizon: Horizon,
-    /// The indexes of the decisions. Only out-of-order events need them.
-    positions: OnceCell<FxHashMap<DecisionId, SmallVec<[usize; 2]>>>,
 }
 
 impl<'a> LabelReplay<'a> {
-    pub(crate) fn new(chronology: &'a Chronology<'a>, policies: &'a [&'a Policy]) -> LabelReplay<'a> {
+    pub(crate) fn new(schedule: &'a LabelSchedule, policies: &'a [&'a Policy]) -> LabelReplay<'a> {
         LabelReplay {
-            chronology,
+            schedule,
             policies,
-            queued: 0,
-            by_event_time: Queue::new(),
-            by_transaction_time: chronology.labels.iter().map(|(at, row)| Reverse((row.at(), *at))).collect(),
+            by_event_time: schedule.by_event_time.iter().peekable(),
+            by_position: schedule.by_position.iter().peekable(),
+            position: Position::default(),
             at_us: i64::MIN,
             now_us: i64::MIN,
             horizon: Horizon::NONE,
-            positions: OnceCell::new(),
         }
     }
 
-    /// Moves to the decision at `position`. Call [`LabelReplay::write_next`] before evaluating it.
-    pub(crate) fn advance(&mut self, position: usize, progress: &mut dyn Progress) -> Result<(), Abort> {
-        let decisions = &self.chronology.decisions;
-        self.now_us = decisions[position].decided_us;
-        if self.chronology.has_label_logs {
-            self.at_us = self.at_us.max(DecisionHeader::read(decisions[position].bytes())?.at_us);
-            for earlier in std::mem::replace(&mut self.queued, position)..position {
-                progress.advance(0)?;
-                self.enqueue(earlier)?;
-            }
-        }
+    /// Moves to a decision in the period. Call [`LabelReplay::write_next`] before evaluating it.
+    pub(crate) fn advance(&mut self, decision: &PastDecision<'_>) -> Result<(), Abort> {
+        (self.position, self.now_us) = (decision.position, decision.decided_us());
+        self.at_us = self.at_us.max(DecisionHeader::read(decision.bytes())?.at_us);
         Ok(())
     }
 
     /// Writes the labels of one event that are due. Returns false if there are none.
     pub(crate) fn write_next(&mut self, store: &mut Store) -> Result<bool, Abort> {
-        let due = pop_due(&mut self.by_event_time, self.at_us)
-            .or_else(|| pop_due(&mut self.by_transaction_time, self.now_us - 1));
-        due.map_or(Ok(false), |position| self.write(store, position).map(|()| true))
-    }
-
-    fn enqueue(&mut self, position: usize) -> Result<(), Abort> {
-        for record in DecisionHeader::read(self.chronology.decisions[position].bytes())?.extras()?.labels {
-            self.by_event_time.extend(record.visible_us().map(|known_us| Reverse((known_us, position))));
-            if record.known_us.is_none() || !self.applies(&record) {
-                self.by_transaction_time.push(Reverse((record.recorded_us, position)));
-            }
-        }
-        Ok(())
+        let due = self.by_event_time.next_if(|(key, _)| key[0] <= ordered(self.at_us));
+        let due = due.map(|([_, key @ ..], _)| key).or_else(|| {
+            let ([_, _, _, _, key @ ..], _) =
+                self.by_position.next_if(|(key, _)| key[..4] < self.position[..])?;
+            Some(key)
+        });
+        let Some(key) = due else { return Ok(false) };
+        let entry = self.schedule.decisions.get(key).expect("scheduled decisions are stored");
+        self.write(store, &entry).map(|()| true)
     }
 
     /// Returns whether a record counts for the current decision. New rules see a label from the time at which
     /// it became known, whereas the original decision could see it only after it was recorded.
     fn applies(&self, record: &LabelRecord<'_>) -> bool {
         let is_recorded = record.recorded_us < self.now_us;
-        match self.chronology.is_verification {
+        match self.schedule.is_verification {
             true => is_recorded,
             false => record.known_us.is_some() || is_recorded && record.recorded_us != LabelRecord::LOADED_US,
         }
     }
 
     /// Returns a decision, with a log of all its labels that count for the current decision.
-    fn decision(&self, position: usize) -> Result<(&'a Policy, StoredDecision<'a>), Abort> {
-        let Chronology { decisions, labels, .. } = self.chronology;
-        let policy = self.policies[usize::from(decisions[position].policy)];
-        let mut decision = StoredDecision::read(decisions[position].bytes())?;
+    fn decision<'e>(&self, entry: &'e [u8]) -> Result<(&'a Policy, StoredDecision<'e>), Abort> {
+        let (policy, bytes) = entry.split_first_chunk().expect("an entry starts with the policy index");
+        let (policy, mut decision) =
+            (self.policies[usize::from_le_bytes(*policy)], StoredDecision::read(bytes)?);
         decision.adapt_to(&policy.event);
-        // Labels go to the label table only until the decision has a log.
-        let rows = labels[labels.partition_point(|(at, _)| *at < position)..].iter();
-        let rows = rows.take_while(|(at, _)| *at == position);
-        let log = &mut decision.extras.labels;
-        log.splice(..0, rows.map(|(_, row)| LabelRecord::new(row.column_name(), row.label(), row.at())));
-        log.retain(|record| self.applies(record));
+        decision.extras.labels.retain(|record| self.applies(record));
         Ok((policy, decision))
     }
 
-    fn write(&mut self, store: &mut Store, position: usize) -> Result<(), Abort> {
-        let (policy, decision) = self.decision(position)?;
+    fn write(&mut self, store: &mut Store, entry: &[u8]) -> Result<(), Abort> {
+        let (policy, decision) = self.decision(entry)?;
         let log = &decision.extras.labels;
         for record in log.iter().filter(|record| record.visible_us() <= Some(self.at_us)) {
             self.horizon.include(decision.at_us, record);
@@ -130,32 +195,19 @@ impl<'a> LabelReplay<'a> {
     }
 }
 
-fn pop_due(queue: &mut Queue, until_us: i64) -> Option<usize> {
-    queue.peek().filter(|Reverse((due_us, _))| *due_us <= until_us)?;
-    queue.pop().map(|Reverse((_, position))| position)
-}
-
 impl LabelLogs for LabelReplay<'_> {
     fn horizon(&self, _: &LabeledHistory) -> Horizon {
         self.horizon
     }
 
     fn log<'a>(&'a self, store: &'a Store, id: &DecisionId, row: RowRef<'_>) -> Vec<LabelRecord<'a>> {
-        let positions = self.positions.get_or_init(|| {
-            let mut positions = FxHashMap::<_, SmallVec<_>>::default();
-            for (position, decision) in self.chronology.decisions.iter().enumerate() {
-                positions.entry(decision.id()).or_default().push(position);
-            }
-            positions
-        });
         // Events of several customers can share an ID.
-        let mut all = positions.get(id).into_iter().flatten().filter_map(|at| self.decision(*at).ok());
-        let found = all.find(|(policy, decision)| {
+        let found = self.schedule.decisions.with_prefix(&id_key(id, 0)[..2]).find_map(|(_, entry)| {
+            let (policy, decision) = self.decision(&entry).ok()?;
             let table = store.catalog().table(policy.event.table);
-            table
-                .partition_column
-                .is_some_and(|key| column_value(table, row, key) == decision.event[policy.home()])
+            let is_same = column_value(table, row, table.partition_column?) == decision.event[policy.home()];
+            is_same.then(|| decision.into_owned().extras.labels)
         });
-        found.map_or_else(Vec::new, |(_, decision)| decision.extras.labels)
+        found.unwrap_or_default()
     }
 }

@@ -6,6 +6,9 @@
 //! - [`training`] exports features and labels.
 //! - [`offline`] runs backtests and exports on files, whose columns [`mapping`] converts to events.
 //! - [`erasure`] finds and deletes the data about one entity.
+//!
+//! Analyses stream their input and sort it in [`Scratch`] storage, so the history may exceed the memory. Run
+//! them inside [`DiskError::catch`](tollgate_storage::tier::DiskError::catch).
 
 pub mod backtest;
 mod chronology;
@@ -20,14 +23,17 @@ pub mod ranking;
 pub mod report;
 pub mod results;
 mod scores;
+mod spill;
 pub mod times;
 pub mod training;
+mod undecided;
 
 pub use scores::RankingOptions;
+pub use spill::{MemoryScratch, Scratch};
 
-use rustc_hash::{FxBuildHasher, FxHashMap};
-use smallvec::SmallVec;
-use std::{hash::BuildHasher, sync::Arc};
+use rustc_hash::FxBuildHasher;
+use spill::{Sorted, Sorter, id_key};
+use std::{hash::BuildHasher, rc::Rc, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{TollgateDecisions, TollgateModelChunks, TollgateRulesets, TollgateRulesetsRef},
@@ -45,7 +51,7 @@ use tollgate_schema::{
     row::RowRef,
     value::Value,
 };
-use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes};
+use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes, tier::Direction};
 
 /// Returns the system procedures that erase data.
 pub fn system_procedures() -> [Procedure; 2] {
@@ -89,21 +95,21 @@ pub type Period = std::ops::Range<i64>;
 /// The current label of each event. Events of several customers can share an ID, so each label is stored with
 /// a hash of the customer key.
 #[derive(Default)]
-struct Labels(FxHashMap<DecisionId, SmallVec<[(u64, String); 1]>>);
+struct Labels(Option<Sorted<3>>);
 
 impl Labels {
-    fn add(&mut self, id: DecisionId, customer: &Value, label: String) {
-        self.0.entry(id).or_default().push((FxBuildHasher.hash_one(text_of(customer)), label));
+    fn key(id: &DecisionId, customer: &Value) -> [u64; 3] {
+        id_key(id, FxBuildHasher.hash_one(text_of(customer)))
     }
 
-    fn get(&self, id: &DecisionId, customer: &Value) -> Option<&str> {
-        let (all, customer) = (self.0.get(id)?, FxBuildHasher.hash_one(text_of(customer)));
-        all.iter().find(|(hash, _)| *hash == customer).map(|(_, label)| label.as_str())
+    fn get(&self, id: &DecisionId, customer: &Value) -> Option<String> {
+        Some(String::from_utf8_lossy(&self.0.as_ref()?.get(Labels::key(id, customer))?).into())
     }
 
     /// Returns the labels for an ID across all customers.
-    fn all(&self, id: &[u8]) -> impl Iterator<Item = &str> + use<'_> {
-        self.0.get(id).into_iter().flatten().map(|(_, label)| label.as_str())
+    fn all(&self, id: &[u8]) -> impl Iterator<Item = String> {
+        let entries = self.0.iter().flat_map(|labels| labels.with_prefix(&id_key(id, 0)[..2]));
+        entries.map(|(_, label)| String::from_utf8_lossy(&label).into())
     }
 }
 
@@ -111,16 +117,17 @@ impl Labels {
 pub struct HistorySnapshot<'v> {
     snapshots: &'v [ReadSnapshot],
     tables: SystemTables,
+    scratch: Rc<dyn Scratch>,
 }
 
 impl<'v> HistorySnapshot<'v> {
-    pub fn new(snapshots: &'v [ReadSnapshot]) -> HistorySnapshot<'v> {
-        HistorySnapshot { snapshots, tables: SystemTables::new(snapshots[0].catalog()) }
+    pub fn new(snapshots: &'v [ReadSnapshot], scratch: Rc<dyn Scratch>) -> HistorySnapshot<'v> {
+        HistorySnapshot { snapshots, tables: SystemTables::new(snapshots[0].catalog()), scratch }
     }
 
     /// Returns a separate snapshot for each partition, including the replicated tables.
     fn partitions(&self) -> impl Iterator<Item = HistorySnapshot<'v>> {
-        self.snapshots.chunks(1).map(HistorySnapshot::new)
+        self.snapshots.chunks(1).map(|one| HistorySnapshot::new(one, self.scratch.clone()))
     }
 
     fn catalog(&self) -> &'v Arc<Catalog> {
@@ -132,9 +139,11 @@ impl<'v> HistorySnapshot<'v> {
         if self.catalog().is_replicated(table) { &self.snapshots[..1] } else { self.snapshots }
     }
 
-    /// Returns the rows of a table. History tables are grouped by key, newest first.
-    fn rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
-        self.snapshots_for(table).iter().flat_map(move |snapshot| rows_of(snapshot, table))
+    /// Returns the rows of a table. History tables are grouped by key, oldest first.
+    fn rows(&self, table: TableId) -> impl Iterator<Item = RowCow<'v>> + use<'v> {
+        self.snapshots_for(table)
+            .iter()
+            .flat_map(move |snapshot| snapshot.reader(table).rows(Direction::Forward))
     }
 
     /// Visits the rows of a table in arbitrary order, which is several times faster than
@@ -145,11 +154,11 @@ impl<'v> HistorySnapshot<'v> {
         table: TableId,
         with_strings: bool,
         progress: &mut dyn Progress,
-        mut visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
+        mut visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         const BATCH_ROWS: usize = 8;
         self.snapshots_for(table).iter().try_for_each(|snapshot| {
-            snapshot.pages(table).visit(&mut |rows| {
+            snapshot.reader(table).visit(&mut |rows| {
                 rows.iter().filter(|_| with_strings).for_each(|row| prefetch_bytes(row.tail));
                 rows.chunks(BATCH_ROWS).try_for_each(|rows| {
                     progress.advance(rows.len() as u64)?;
@@ -163,7 +172,7 @@ impl<'v> HistorySnapshot<'v> {
     fn visit_decisions(
         &self,
         progress: &mut dyn Progress,
-        visit: impl FnMut(RowRef<'v>) -> Result<(), Abort>,
+        visit: impl FnMut(RowRef<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
         progress.begin("reading decisions", Some(self.decisions() as u64));
         self.visit(self.tables.table_id(TollgateDecisions::ID), true, progress, visit)
@@ -175,12 +184,13 @@ impl<'v> HistorySnapshot<'v> {
     }
 
     fn count(&self, table: TableId) -> usize {
-        self.snapshots_for(table).iter().map(|snapshot| snapshot.pages(table).count()).sum()
+        self.snapshots_for(table).iter().map(|snapshot| snapshot.reader(table).count() as usize).sum()
     }
 
-    /// Returns the rows of a system table, given the `ID` of its generated row type.
+    /// Returns the rows of a system table that stays in memory, given the `ID` of its generated row type.
     fn system_rows(&self, table: TableId) -> impl Iterator<Item = RowRef<'v>> + use<'v> {
-        self.rows(self.tables.table_id(table))
+        let table = self.tables.table_id(table);
+        self.snapshots_for(table).iter().flat_map(move |snapshot| rows_of(snapshot, table))
     }
 
     /// Compiles a stored ruleset. Returns `None` if it is unknown or incompatible with the current tables.
@@ -195,31 +205,28 @@ impl<'v> HistorySnapshot<'v> {
 
     /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included.
     fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
-        let (event, mut labels) = (&policy.event, Labels::default());
+        let (event, mut labels) = (&policy.event, Sorter::new(&self.scratch));
         let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
             let table = self.catalog().table(number);
             let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
             Some((number, table, id?, home?, table.column(&event.label_columns[0].0)?))
         });
-        let Some((number, table, id, home, label)) = found else { return Ok(labels) };
+        let Some((number, table, id, home, label)) = found else { return Ok(Labels::default()) };
         progress.begin("reading labels", None);
         self.visit(number, true, progress, |row| {
             if let Some(label) = text_of(&column_value(table, row, label))
                 && let Some(id) = text_of(&column_value(table, row, id))
             {
-                labels.add(
-                    policy.event.decision_id(&id),
-                    &column_value(table, row, home),
-                    event.canonical_label(&label).into(),
-                );
+                let key = Labels::key(&event.decision_id(&id), &column_value(table, row, home));
+                labels.insert(key, &[event.canonical_label(&label).as_bytes()]);
             }
             Ok(())
         })?;
-        Ok(labels)
+        Ok(Labels(Some(labels.finish())))
     }
 }
 
-/// Returns the stored rows of a table. Skips rows that are computed on read, which only views have.
+/// Returns the rows of a table that stays in memory. Skips rows that a view computes on read.
 fn rows_of(snapshot: &ReadSnapshot, table: TableId) -> impl Iterator<Item = RowRef<'_>> {
     snapshot.scan(table).filter_map(|row| match row {
         RowCow::Stored(row) => Some(row),

@@ -4,10 +4,10 @@
 //! precision follows the "card precision top-k" of the Fraud Detection Handbook (Le Borgne et al., chapter
 //! 4). No result depends on the order in which events are added.
 
-use crate::{Progress, chronology::paced};
+use crate::spill::{Scratch, Sorted, Sorter, ordered, signed};
 use rustc_hash::FxHashSet;
 use serde::Serialize;
-use std::cmp::Reverse;
+use std::{collections::BTreeMap, rc::Rc};
 use tollgate_rules::model::iso;
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 use utoipa::ToSchema;
@@ -100,12 +100,49 @@ pub(crate) struct ScoredEvent {
 
 pub(crate) const UNSCORED: f64 = f64::NEG_INFINITY;
 
-impl ScoredEvent {
-    /// Returns a key that sorts by descending score. The other fields make the order deterministic.
-    fn rank(&self) -> (Reverse<i64>, u64, u64) {
-        // Adding zero turns -0.0 into 0.0. The bit manipulation is that of `f64::total_cmp`.
-        let bits = (self.score + 0.0).to_bits().cast_signed();
-        (Reverse(if bits < 0 { bits ^ i64::MAX } else { bits }), self.entity, self.money.to_bits())
+/// The events of one score. They sort by day and descending score. The other key parts make the order
+/// deterministic.
+pub(crate) struct ScoredEvents {
+    events: Sorter<5>,
+    /// The number of events per day.
+    days: BTreeMap<i32, usize>,
+    unscored: u64,
+}
+
+/// Converts between the bits of a float and an integer with the same order, as `f64::total_cmp` does.
+fn total_order(bits: i64) -> i64 {
+    if bits < 0 { bits ^ i64::MAX } else { bits }
+}
+
+impl ScoredEvents {
+    pub(crate) fn new(scratch: &Rc<dyn Scratch>) -> ScoredEvents {
+        ScoredEvents { events: Sorter::new(scratch), days: BTreeMap::new(), unscored: 0 }
+    }
+
+    pub(crate) fn push(&mut self, ScoredEvent { score, money, entity, day, is_fraud }: ScoredEvent) {
+        // Adding zero turns -0.0 into 0.0.
+        let rank = !ordered(total_order((score + 0.0).to_bits().cast_signed()));
+        let last = self.events.inserts() << 1 | u64::from(is_fraud);
+        self.events.insert([ordered(day.into()), rank, entity, money.to_bits(), last], &[]);
+        *self.days.entry(day).or_default() += 1;
+        self.unscored += u64::from(score == UNSCORED);
+    }
+}
+
+/// The events of one day by descending score, which can be read repeatedly.
+#[derive(Clone, Copy)]
+struct Ranked<'a> {
+    events: &'a Sorted<5>,
+    day: i32,
+}
+
+impl Ranked<'_> {
+    fn iter(self) -> impl Iterator<Item = ScoredEvent> {
+        let Ranked { events, day } = self;
+        events.with_prefix(&[ordered(day.into())]).map(move |([_, rank, entity, money, last], _)| {
+            let score = f64::from_bits(total_order(signed(!rank)).cast_unsigned());
+            ScoredEvent { score, money: f64::from_bits(money), entity, day, is_fraud: last & 1 == 1 }
+        })
     }
 }
 
@@ -130,11 +167,12 @@ impl Cutoff {
 }
 
 /// Returns the totals above, and at or above, each distinct score of the sorted events.
-fn cutoffs(events: &[ScoredEvent]) -> impl Iterator<Item = (Cutoff, Cutoff)> {
-    events.chunk_by(|a, b| a.score == b.score).scan(Cutoff::default(), |total, tied| {
-        let above = *total;
-        total.score = tied[0].score;
-        for event in tied {
+fn cutoffs(events: Ranked<'_>) -> impl Iterator<Item = (Cutoff, Cutoff)> {
+    let (mut events, mut total) = (events.iter().peekable(), Cutoff::default());
+    std::iter::from_fn(move || {
+        let above = total;
+        total.score = events.peek()?.score;
+        while let Some(event) = events.next_if(|event| event.score.to_bits() == total.score.to_bits()) {
             let (count, money) = match event.is_fraud {
                 true => (&mut total.frauds, &mut total.fraud_money),
                 false => (&mut total.genuine, &mut total.genuine_money),
@@ -142,7 +180,7 @@ fn cutoffs(events: &[ScoredEvent]) -> impl Iterator<Item = (Cutoff, Cutoff)> {
             *count += 1;
             *money += event.money;
         }
-        Some((above, *total))
+        Some((above, total))
     })
 }
 
@@ -155,21 +193,18 @@ fn ratio(part: f64, whole: f64) -> Option<f64> {
 }
 
 /// Computes the metrics of one score.
-pub(crate) fn measure(
-    score: String,
-    mut events: Vec<ScoredEvent>,
-    k: usize,
-    period_days: f64,
-    progress: &mut dyn Progress,
-) -> ScorePerformance {
-    events.sort_unstable_by(paced(progress, |event: &ScoredEvent| (event.day, event.rank())));
-    let days = daily_precision(&events, k);
+pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days: f64) -> ScorePerformance {
+    let ScoredEvents { events, days, unscored } = events;
+    let events = events.finish();
+    let days = daily_precision(&events, days, k);
     let mean = |value: fn(&DailyPrecision) -> f64| {
         ratio(days.iter().map(value).sum(), days.len() as f64).unwrap_or_default()
     };
-    events.sort_unstable_by(paced(progress, ScoredEvent::rank));
+    // The other metrics treat the whole period as one day.
+    let events = events.map_keys(|[_, rank, entity, money, last]| [ordered(0), rank, entity, money, last]);
+    let events = Ranked { events: &events, day: 0 };
     let (mut all, mut precision_sum, mut ordered_pairs) = (Cutoff::default(), 0.0, 0.0);
-    for (above, cutoff) in cutoffs(&events) {
+    for (above, cutoff) in cutoffs(events) {
         precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
         ordered_pairs +=
             (cutoff.genuine - above.genuine) as f64 * (cutoff.frauds + above.frauds) as f64 / 2.0;
@@ -179,23 +214,23 @@ pub(crate) fn measure(
         score,
         events: all.flagged(),
         frauds: all.frauds,
-        unscored: events.iter().rev().take_while(|event| event.score == UNSCORED).count() as u64,
+        unscored,
         average_precision: ratio(precision_sum, all.frauds as f64),
         roc_auc: ratio(ordered_pairs, all.frauds as f64 * all.genuine as f64),
         k,
         precision_at_k: mean(|day| day.precision_at_k),
         entity_precision_at_k: mean(|day| day.entity_precision_at_k),
-        thresholds: thresholds(&events, &all, period_days.min(days.len() as f64)),
-        curve: curve(&events, &all),
+        thresholds: thresholds(events, &all, period_days.min(days.len() as f64)),
+        curve: curve(events, &all),
         days,
     }
 }
 
 /// Computes precision at k from events that are sorted by day and rank.
-fn daily_precision(events: &[ScoredEvent], k: usize) -> Vec<DailyPrecision> {
+fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> Vec<DailyPrecision> {
     let mut caught = FxHashSet::default();
-    let measure_day = |events: &[ScoredEvent]| {
-        let places = k.min(events.len()) as u64;
+    let measure_day = |(day, count): (i32, usize)| {
+        let (events, places) = (Ranked { events, day }, k.min(count) as u64);
         let frauds =
             cutoffs(events).find(|(_, last)| last.flagged() >= places).map_or(0.0, |(above, last)| {
                 let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
@@ -212,15 +247,15 @@ fn daily_precision(events: &[ScoredEvent], k: usize) -> Vec<DailyPrecision> {
         let hits = events.iter().filter(|event| event.is_fraud && top.contains(&event.entity));
         caught.extend(hits.map(|event| event.entity));
         DailyPrecision {
-            day: format!("{:.10}", iso(i64::from(events[0].day) * MICROS_PER_DAY)),
+            day: format!("{:.10}", iso(i64::from(day) * MICROS_PER_DAY)),
             precision_at_k: ratio(frauds, places as f64).unwrap_or_default(),
             entity_precision_at_k: ratio((caught.len() - known) as f64, top.len() as f64).unwrap_or_default(),
         }
     };
-    events.chunk_by(|a, b| a.day == b.day).map(measure_day).collect()
+    days.into_iter().map(measure_day).collect()
 }
 
-fn thresholds(events: &[ScoredEvent], all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
+fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
     let has_few_scores = cutoffs(events).nth(FLAGGED_FRACTIONS.len()).is_none();
     let targets = FLAGGED_FRACTIONS.map(|fraction| (fraction * all.flagged() as f64) as u64);
     let is_selected = |(above, cutoff): &(Cutoff, Cutoff)| {
@@ -241,7 +276,7 @@ fn thresholds(events: &[ScoredEvent], all: &Cutoff, days: f64) -> Vec<ThresholdM
     rows.collect()
 }
 
-fn curve(events: &[ScoredEvent], all: &Cutoff) -> Vec<CurvePoint> {
+fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
     let mut points: Vec<CurvePoint> = Vec::new();
     for (_, cutoff) in cutoffs(events) {
         let recall = ratio(cutoff.frauds as f64, all.frauds as f64);
@@ -266,23 +301,15 @@ fn curve(events: &[ScoredEvent], all: &Cutoff) -> Vec<CurvePoint> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
-    use tollgate_procedures::abort::Abort;
-
-    struct NoProgress;
-
-    impl Progress for NoProgress {
-        fn begin(&mut self, _: &'static str, _: Option<u64>) {}
-
-        fn advance(&mut self, _: u64) -> Result<(), Abort> {
-            Ok(())
-        }
-    }
 
     /// Measures `(day, entity, score, is_fraud)` tuples, each with an amount of 10.
     fn run(events: &[(i32, u64, f64, bool)], k: usize) -> ScorePerformance {
-        let event =
-            |&(day, entity, score, is_fraud)| ScoredEvent { score, money: 10.0, entity, day, is_fraud };
-        measure(String::new(), events.iter().map(event).collect(), k, 3.0, &mut NoProgress)
+        let scratch: Rc<dyn Scratch> = Rc::new(crate::MemoryScratch { buffer_bytes: 500 });
+        let mut scored = ScoredEvents::new(&scratch);
+        for &(day, entity, score, is_fraud) in events {
+            scored.push(ScoredEvent { score, money: 10.0, entity, day, is_fraud });
+        }
+        measure(String::new(), scored, k, 3.0)
     }
 
     #[test]

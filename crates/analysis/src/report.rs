@@ -41,8 +41,9 @@ pub fn run(
     let policies = policies_with_decisions(policies, pack)?;
     ranking.check(&policies)?;
     for policy in policies {
-        let (labels, scores) = (snapshot.labels(policy, progress)?, Scores::new(ranking));
-        reports.push((policy, Report { labels, scores, ..Report::default() }));
+        let (labels, scores) = (snapshot.labels(policy, progress)?, Scores::new(ranking, &snapshot.scratch));
+        let (all, historical, versions, shadows) = Default::default();
+        reports.push((policy, Report { labels, imported: 0, all, scores, historical, versions, shadows }));
     }
     snapshot.visit_decisions(progress, |row| {
         let row = TollgateDecisionsRef::from(row);
@@ -58,7 +59,6 @@ pub fn run(
     Ok(PackReport { pack: pack.to_string(), policies: shown.collect() })
 }
 
-#[derive(Default)]
 struct Report {
     labels: Labels,
     imported: u64,
@@ -102,7 +102,8 @@ impl Report {
             observations,
         });
         decision.adapt_to(&policy.event);
-        let sample = Sample::new(policy, id, &decision, self.labels.get(id, &decision.event[policy.home()]));
+        let label = self.labels.get(id, &decision.event[policy.home()]);
+        let sample = Sample::new(policy, id, &decision, label.as_deref());
         self.scores.add(&sample, &decision.evaluation, observed);
         for scorecard in [&mut self.all, self.versions.entry(decision.ruleset).or_default()] {
             scorecard.add(&sample, decision.evaluation.outcome, &decision.evaluation.rules);
@@ -171,13 +172,16 @@ impl Report {
             imported: self.imported,
             policy: policy.id.name.clone(),
             all: self.all.result(),
-            scores: self.scores.finish(policy, self.all.period_days(), progress),
+            scores: self.scores.finish(policy, self.all.period_days()),
             versions: versions.collect(),
             shadows: shadows.collect(),
             idle_rules: idle.into_iter().map(String::from).collect(),
             later_rules: policy.delayed_rule_names().into_iter().map(String::from).collect(),
             review_capacity: policy.outputs.reviews_per_day,
-            reviews: policy.outputs.reviews_per_day.map(|_| review_stats(snapshot, policy, &self.labels)),
+            reviews: policy
+                .outputs
+                .reviews_per_day
+                .map(|_| review_stats(snapshot, policy, &self.labels, progress)),
         }
     }
 }
@@ -192,21 +196,30 @@ struct Reviewer {
     durations_us: Vec<i64>,
 }
 
-fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels) -> ReviewQueueStats {
+fn review_stats(
+    snapshot: &HistorySnapshot<'_>,
+    policy: &Policy,
+    labels: &Labels,
+    progress: &mut dyn Progress,
+) -> ReviewQueueStats {
     let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
-    let mut reviewers: BTreeMap<&str, Reviewer> = BTreeMap::new();
-    let reviews = snapshot.system_rows(TollgateReviews::ID).map(TollgateReviewsRef::from);
-    for review in reviews.filter(|review| review.policy() == policy.id.full_name) {
+    let mut reviewers: BTreeMap<String, Reviewer> = BTreeMap::new();
+    for row in snapshot.rows(snapshot.tables.table_id(TollgateReviews::ID)) {
+        progress.pace();
+        let review = TollgateReviewsRef::from(row.row());
+        if review.policy() != policy.id.full_name {
+            continue;
+        }
         states[review.state() as usize] += 1;
         let Some((name, closed_us)) = review.reviewer().zip(review.closed_at()) else {
             oldest_us = oldest_us.min(review.at());
             continue;
         };
         let (reviewer, is_fraud) =
-            (reviewers.entry(name).or_default(), policy.event.is_fraud(review.verdict()));
+            (reviewers.entry(name.into()).or_default(), policy.event.is_fraud(review.verdict()));
         reviewer.closed += 1;
         reviewer.frauds += u64::from(is_fraud);
-        let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(label)) == is_fraud);
+        let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(&label)) == is_fraud);
         reviewer.overturned += u64::from(agreements.max() == Some(false));
         reviewer.durations_us.extend(review.claimed_at().map(|claimed_us| closed_us - claimed_us));
     }
@@ -216,7 +229,7 @@ fn review_stats(snapshot: &HistorySnapshot<'_>, policy: &Policy, labels: &Labels
             let upper = durations_us.get(durations_us.len() / 2);
             let median =
                 upper.map(|upper| upper.midpoint(durations_us[(durations_us.len() - 1) / 2]) / 1_000_000);
-            ReviewerStats { reviewer: name.to_string(), closed, frauds, overturned, median_seconds: median }
+            ReviewerStats { reviewer: name, closed, frauds, overturned, median_seconds: median }
         });
     let [open, claimed, closed] = states;
     let waiting_since = (open + claimed > 0).then(|| iso(oldest_us));

@@ -1,12 +1,12 @@
 //! Collects a policy's scores during a backtest or report, as the input of [`ranking`].
 
 use crate::{
-    Progress,
+    Scratch,
     metrics::Sample,
-    ranking::{self, ScorePerformance, ScoredEvent, UNSCORED},
+    ranking::{self, ScorePerformance, ScoredEvent, ScoredEvents, UNSCORED},
 };
 use serde::Deserialize;
-use std::{collections::BTreeMap, num::NonZeroUsize};
+use std::{collections::BTreeMap, num::NonZeroUsize, rc::Rc};
 use tollgate_cel::{Kind, Observations};
 use tollgate_procedures::{abort::Abort, transaction::Outcome};
 use tollgate_rules::{Policy, model::Evaluation};
@@ -52,15 +52,15 @@ pub(crate) struct Observed<'a> {
 }
 
 /// The scored events of one policy, by score name.
-#[derive(Default)]
 pub(crate) struct Scores {
     options: RankingOptions,
-    events: BTreeMap<String, Vec<ScoredEvent>>,
+    events: BTreeMap<String, ScoredEvents>,
+    scratch: Rc<dyn Scratch>,
 }
 
 impl Scores {
-    pub(crate) fn new(options: &RankingOptions) -> Scores {
-        Scores { options: options.clone(), events: BTreeMap::new() }
+    pub(crate) fn new(options: &RankingOptions, scratch: &Rc<dyn Scratch>) -> Scores {
+        Scores { options: options.clone(), events: BTreeMap::new(), scratch: scratch.clone() }
     }
 
     /// Adds an event. Without `observed`, its model scores and features are unavailable.
@@ -75,7 +75,9 @@ impl Scores {
             let event = ScoredEvent { score: score.unwrap_or(UNSCORED), ..unscored };
             match self.events.get_mut(name) {
                 Some(events) => events.push(event),
-                None => _ = self.events.insert(name.to_string(), vec![event]),
+                None => {
+                    self.events.entry(name.into()).or_insert(ScoredEvents::new(&self.scratch)).push(event)
+                }
             }
         };
         if let Some(Observed { policy, event, at_us, observations }) = observed {
@@ -95,18 +97,10 @@ impl Scores {
         }
     }
 
-    pub(crate) fn finish(
-        self,
-        policy: &Policy,
-        days: f64,
-        progress: &mut dyn Progress,
-    ) -> Vec<ScorePerformance> {
+    pub(crate) fn finish(self, policy: &Policy, days: f64) -> Vec<ScorePerformance> {
         let capacity = policy.outputs.reviews_per_day.and_then(|reviews| NonZeroUsize::new(reviews as usize));
         let k = self.options.top_k.or(capacity).map_or(DEFAULT_TOP_K, usize::from);
-        self.events
-            .into_iter()
-            .map(|(name, events)| ranking::measure(name, events, k, days, progress))
-            .collect()
+        self.events.into_iter().map(|(name, events)| ranking::measure(name, events, k, days)).collect()
     }
 }
 

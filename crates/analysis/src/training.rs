@@ -4,8 +4,8 @@ use crate::{
     HistorySnapshot, Period, Progress,
     backtest::{Backtest, Replayed},
     histories_read,
+    spill::{Sorter, id_key, ordered, signed},
 };
-use rustc_hash::FxHashMap;
 use tollgate_cel::{Observations, budget};
 use tollgate_procedures::{
     abort::Abort,
@@ -142,14 +142,16 @@ impl HistoryExport<'_> {
     ) -> Result<Vec<String>, Abort> {
         let HistoryExport { set: set @ TrainingSet { policy, .. }, active, catalog, period, .. } = self;
         let column = policy.event.label_columns.first().map_or("", |(name, _)| name);
-        let mut recorded_us = FxHashMap::default();
-        for label in snapshot.system_rows(TollgateLabels::ID).map(TollgateLabelsRef::from) {
-            progress.advance(0)?;
+        let mut label_times = Sorter::new(&snapshot.scratch);
+        snapshot.visit(snapshot.tables.table_id(TollgateLabels::ID), true, progress, |row| {
+            let label = TollgateLabelsRef::from(row);
             if label.column_name() == column {
-                let latest_us = recorded_us.entry(label.id()).or_insert(i64::MIN);
-                *latest_us = label.at().max(*latest_us);
+                label_times.insert(id_key(label.id(), ordered(label.at())), &[]);
             }
-        }
+            Ok(())
+        })?;
+        let label_times = label_times.finish();
+        let recorded_us = |id: &[u8]| Some(signed(label_times.with_prefix(&id_key(id, 0)[..2]).last()?.0[2]));
         let (mut row, mut complete_us, mut incomplete) = (Vec::new(), None, 0_u64);
         let mut export = |&Replayed { id, decision, label, observations, .. }: &Replayed<'_>| {
             let is_complete =
@@ -165,7 +167,7 @@ impl HistoryExport<'_> {
             let log = label_times::current(decision.extras.labels.iter().filter(|it| it.is_for(column)));
             let known_us = match log.iter().max_by_key(|record| record.known_us) {
                 Some(it) => it.known_us.or(Some(it.recorded_us).filter(|it| *it != LabelRecord::LOADED_US)),
-                None => recorded_us.get(&id[..]).copied(),
+                None => label.and_then(|_| recorded_us(id)),
             };
             let (observations, label) = (stored.as_ref().unwrap_or(observations), label.zip(Some(known_us)));
             set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;

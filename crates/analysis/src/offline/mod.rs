@@ -12,7 +12,7 @@ mod warnings;
 pub use log::{EventLog, Location, Rejection};
 
 use crate::{
-    Period, Progress, RankingOptions,
+    MemoryScratch, Period, Progress, RankingOptions,
     backtest::{Backtest, Measurements, Replayed},
     import::evaluation_of,
     results::BacktestResult,
@@ -218,13 +218,15 @@ impl<'p> OfflineRun<'p> {
         let backtest =
             Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
         backtest.ranking.check(&self.log.policies)?;
-        let mut tallies =
-            Vec::from_iter(self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking)));
+        let scratch = &MemoryScratch::unlimited();
+        let mut tallies = Vec::from_iter(
+            self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking, scratch)),
+        );
         self.replay(progress, rejected, &mut |entry, event| {
             tallies[entry.policy as usize].record(event);
             Ok(())
         })?;
-        let mut result = backtest.result(tallies, progress);
+        let mut result = backtest.result(tallies);
         result.warnings.extend(self.warnings());
         Ok(result)
     }

@@ -1,0 +1,236 @@
+//! An external sort, which keeps the memory of an analysis independent of the number of events.
+//!
+//! A [`Sorter`] buffers entries and writes each full buffer to a temporary tree. Disk errors unwind with a
+//! [`DiskError`], like reads of a table's disk rows.
+
+use std::{borrow::Cow, num::NonZeroUsize, rc::Rc, sync::Arc};
+use tollgate_storage::tier::{Direction, DiskError, DiskView, DiskWriter, MemoryDisk};
+
+/// Temporary storage for an analysis.
+pub trait Scratch {
+    /// Creates an empty tree, which is deleted when it and its views are dropped.
+    fn create(&self) -> Box<dyn DiskWriter>;
+    /// Returns the size at which a buffer is written to a tree. An analysis has several buffers.
+    fn buffer_bytes(&self) -> usize;
+    /// Allows throttling. It is called after every few microseconds of work.
+    fn pace(&self) {}
+}
+
+/// Temporary storage without a disk.
+pub struct MemoryScratch {
+    pub buffer_bytes: usize,
+}
+
+impl MemoryScratch {
+    /// Returns storage whose buffers never fill.
+    pub(crate) fn unlimited() -> Rc<dyn Scratch> {
+        Rc::new(MemoryScratch { buffer_bytes: usize::MAX })
+    }
+}
+
+impl Scratch for MemoryScratch {
+    fn create(&self) -> Box<dyn DiskWriter> {
+        Box::new(MemoryDisk::default())
+    }
+
+    fn buffer_bytes(&self) -> usize {
+        self.buffer_bytes
+    }
+}
+
+/// Maps a signed number to a key part with the same order.
+pub(crate) fn ordered(number: i64) -> u64 {
+    (number ^ i64::MIN).cast_unsigned()
+}
+
+/// Reverses [`ordered`].
+pub(crate) fn signed(part: u64) -> i64 {
+    part.cast_signed() ^ i64::MIN
+}
+
+/// Returns a key that consists of a decision ID and one more part.
+pub(crate) fn id_key(id: &[u8], last: u64) -> [u64; 3] {
+    let [high, low] = decode(id);
+    [high, low, last]
+}
+
+fn encode<const N: usize>(key: [u64; N]) -> [[u8; 8]; N] {
+    key.map(u64::to_be_bytes)
+}
+
+fn decode<const N: usize>(bytes: &[u8]) -> [u64; N] {
+    std::array::from_fn(|part| u64::from_be_bytes(bytes.as_chunks().0[part]))
+}
+
+pub(crate) fn or_raise<T>(result: Result<T, DiskError>) -> T {
+    result.unwrap_or_else(|error| error.raise())
+}
+
+#[derive(Default)]
+struct Buffer<const N: usize> {
+    /// The keys, each with the offset of its value unless that is empty.
+    entries: Vec<([u64; N], Option<NonZeroUsize>)>,
+    /// The values, each preceded by its length.
+    values: Vec<u8>,
+}
+
+impl<const N: usize> Buffer<N> {
+    fn value(&self, offset: Option<NonZeroUsize>) -> &[u8] {
+        let (before, rest) = self.values.split_at(offset.map_or(0, usize::from));
+        &rest[..before.last_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize)]
+    }
+
+    fn sort(&mut self, scratch: &dyn Scratch) {
+        let mut comparisons = 0_u8;
+        self.entries.sort_unstable_by(|one, other| {
+            comparisons = comparisons.wrapping_add(1);
+            if comparisons == 0 {
+                scratch.pace();
+            }
+            one.0.cmp(&other.0)
+        });
+        self.entries.dedup_by_key(|(key, _)| *key);
+    }
+}
+
+/// A builder for a [`Sorted`] map.
+pub(crate) struct Sorter<const N: usize> {
+    scratch: Rc<dyn Scratch>,
+    buffer: Buffer<N>,
+    tree: Option<Box<dyn DiskWriter>>,
+    inserts: u64,
+}
+
+impl<const N: usize> Sorter<N> {
+    pub(crate) fn new(scratch: &Rc<dyn Scratch>) -> Sorter<N> {
+        Sorter { scratch: scratch.clone(), buffer: Buffer::default(), tree: None, inserts: 0 }
+    }
+
+    /// Returns the number of inserts so far. As the last part of a key, it keeps ties in insertion order.
+    pub(crate) fn inserts(&self) -> u64 {
+        self.inserts
+    }
+
+    /// Adds an entry whose value is the concatenation of `parts`. Among entries with the same key, an
+    /// arbitrary one is retained.
+    pub(crate) fn insert(&mut self, key: [u64; N], parts: &[&[u8]]) {
+        let Buffer { entries, values } = &mut self.buffer;
+        let (length, mut offset) = (parts.iter().map(|part| part.len()).sum::<usize>(), None);
+        if length > 0 {
+            values.extend((length as u32).to_le_bytes());
+            offset = NonZeroUsize::new(values.len());
+            parts.iter().for_each(|part| values.extend_from_slice(part));
+        }
+        entries.push((key, offset));
+        self.inserts += 1;
+        if size_of_val(&entries[..]) + values.len() > self.scratch.buffer_bytes() {
+            self.spill();
+        }
+    }
+
+    fn spill(&mut self) {
+        let Sorter { scratch, buffer, tree, .. } = self;
+        buffer.sort(&**scratch);
+        or_raise(tree.get_or_insert_with(|| scratch.create()).write(&mut |put| {
+            buffer.entries.iter().try_for_each(|(key, offset)| {
+                scratch.pace();
+                put(encode(*key).as_flattened(), Some(buffer.value(*offset)))
+            })
+        }));
+        buffer.entries.clear();
+        buffer.values.clear();
+    }
+
+    pub(crate) fn finish(mut self) -> Sorted<N> {
+        if self.tree.is_some() {
+            self.spill();
+            self.buffer = Buffer::default();
+        }
+        self.buffer.sort(&*self.scratch);
+        Sorted { view: self.tree.as_mut().map(|tree| or_raise(tree.view())), sorter: self }
+    }
+}
+
+/// An immutable ordered map from `N` integers to bytes, either in memory or in a temporary tree.
+pub(crate) struct Sorted<const N: usize> {
+    view: Option<Arc<dyn DiskView>>,
+    sorter: Sorter<N>,
+}
+
+/// An iterator over the entries of a [`Sorted`] map.
+pub(crate) type Entries<'a, const N: usize> = Box<dyn Iterator<Item = ([u64; N], Cow<'a, [u8]>)> + 'a>;
+
+impl<const N: usize> Sorted<N> {
+    pub(crate) fn get(&self, key: [u64; N]) -> Option<Cow<'_, [u8]>> {
+        if let Some(view) = &self.view {
+            return or_raise(view.get(encode(key).as_flattened())).map(Cow::Owned);
+        }
+        let buffer = &self.sorter.buffer;
+        let index = buffer.entries.binary_search_by(|(known, _)| known.cmp(&key)).ok()?;
+        Some(buffer.value(buffer.entries[index].1).into())
+    }
+
+    pub(crate) fn iter(&self) -> Entries<'_, N> {
+        self.with_prefix(&[])
+    }
+
+    /// Returns the entries whose keys start with `prefix`, in key order.
+    pub(crate) fn with_prefix(&self, prefix: &[u64]) -> Entries<'_, N> {
+        let [first, last]: [[u64; N]; 2] =
+            [0, u64::MAX].map(|rest| std::array::from_fn(|part| prefix.get(part).copied().unwrap_or(rest)));
+        let Some(view) = &self.view else {
+            let buffer = &self.sorter.buffer;
+            let entries = &buffer.entries[buffer.entries.partition_point(|(key, _)| *key < first)..];
+            let entries = &entries[..entries.partition_point(|(key, _)| *key <= last)];
+            return Box::new(entries.iter().map(|(key, offset)| (*key, buffer.value(*offset).into())));
+        };
+        let end = [encode(last).as_flattened(), &[0]].concat();
+        let mut cursor = view.range(encode(first).as_flattened(), &end, Direction::Forward);
+        let next = move || {
+            self.sorter.scratch.pace();
+            or_raise(cursor.next()).map(|(key, value)| (decode(key), value.to_vec().into()))
+        };
+        Box::new(std::iter::from_fn(next).fuse())
+    }
+
+    /// Replaces every key and sorts the entries again.
+    pub(crate) fn map_keys(mut self, map: impl Fn([u64; N]) -> [u64; N]) -> Sorted<N> {
+        if self.view.is_none() {
+            self.sorter.buffer.entries.iter_mut().for_each(|(key, _)| *key = map(*key));
+            return self.sorter.finish();
+        }
+        let mut sorter = Sorter::new(&self.sorter.scratch);
+        self.iter().for_each(|(key, value)| sorter.insert(map(key), &[&value]));
+        sorter.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::collections::BTreeMap;
+
+    proptest! {
+        #[test]
+        fn matches_an_ordered_map_at_any_buffer_size(
+            keys in prop::collection::vec([-3..3_i64, -3..3_i64], 0..40),
+            buffer_bytes in 0..1000_usize,
+        ) {
+            let scratch: Rc<dyn Scratch> = Rc::new(MemoryScratch { buffer_bytes });
+            let (mut sorter, mut model) = (Sorter::new(&scratch), BTreeMap::new());
+            for key in keys {
+                let value = vec![key[0] as u8; key[1].unsigned_abs() as usize];
+                sorter.insert(key.map(i64::cast_unsigned), &[&value]);
+                model.insert([key[1], key[0]].map(i64::cast_unsigned), value);
+                prop_assert!(sorter.buffer.values.len() <= buffer_bytes);
+            }
+            let sorted = sorter.finish().map_keys(|[one, other]| [other, one]);
+            for prefix in [&[][..], &[0], &[u64::MAX], &[1, u64::MAX]] {
+                let expected = model.iter().filter(|(key, _)| key.starts_with(prefix));
+                prop_assert!(sorted.with_prefix(prefix).eq(expected.map(|(key, it)| (*key, Cow::from(it)))));
+            }
+            prop_assert_eq!(sorted.get([1, 2]), model.get(&[1, 2]).map(Cow::from));
+        }
+    }
+}

@@ -1,0 +1,83 @@
+//! Finds the event rows that have no stored decision, such as bulk-loaded rows. A backtest copies them,
+//! because no replayed decision writes them.
+
+use crate::{
+    HistorySnapshot, Progress,
+    chronology::{Chronology, EventDigest, event_fingerprint},
+    spill::{Sorted, Sorter, ordered},
+};
+use rustc_hash::FxHashSet;
+use tollgate_procedures::abort::Abort;
+use tollgate_rules::{Policy, runtime::stored_decision::DecisionHeader};
+use tollgate_schema::{catalog::TableId, record::column_value, row::RowRef, value::Value};
+
+const DECISION: u64 = 0;
+const ROW: u64 = 1;
+
+/// Returns the indexes in [`HistorySnapshot::rows`] of the rows of an event table that have no decision.
+///
+/// Most tables have no such rows, so this first compares a digest of the rows with a digest of the decisions.
+/// If they differ, it sorts both by fingerprint.
+pub(crate) fn undecided_rows(
+    snapshot: &HistorySnapshot<'_>,
+    id: TableId,
+    policy: &Policy,
+    policies: &[&Policy],
+    chronology: &Chronology<'_>,
+    progress: &mut dyn Progress,
+) -> Result<Sorted<1>, Abort> {
+    let table = snapshot.catalog().table(id);
+    let column_of = |value: usize| table.column(&policy.event.names[value]);
+    let (key, time) = column_of(policy.home()).zip(column_of(policy.event.time)).ok_or_else(|| {
+        Abort::user(format!("past events of {} have no entity key or time column", policy.id.name))
+    })?;
+    let fingerprint_of = |row: RowRef<'_>| match column_value(table, row, time) {
+        Value::Timestamp(at_us) => Some(event_fingerprint(policy, at_us, &column_value(table, row, key))),
+        _ => None,
+    };
+    let (has_strings, mut digest) =
+        (table.columns[key].column_type.fixed_width().is_none(), EventDigest::default());
+    snapshot.visit(id, has_strings, progress, |row| {
+        fingerprint_of(row).into_iter().for_each(|mark| digest.add(mark));
+        Ok(())
+    })?;
+    let (mut events, mut undecided) = (Sorter::new(&snapshot.scratch), Sorter::new(&snapshot.scratch));
+    if chronology.digests.get(&policy.event.table) == Some(&digest) {
+        return Ok(undecided.finish());
+    }
+    for decision in chronology.decisions() {
+        progress.step()?;
+        let (policy, header) = (policies[decision.policy()], DecisionHeader::read(decision.bytes())?);
+        let (at_us, hash) =
+            event_fingerprint(policy, header.at_us, &header.value_at(&policy.event, policy.home())?);
+        events.insert([ordered(at_us), hash, DECISION, events.inserts()], &[&decision.id()]);
+    }
+    let id_column = policy.event.id.and_then(column_of);
+    for (index, row) in (0_u64..).zip(snapshot.rows(id)) {
+        progress.step()?;
+        let Some((at_us, hash)) = fingerprint_of(row.row()) else { continue };
+        let own = id_column.map(|column| column_value(table, row.row(), column)).filter(|it| !it.is_null());
+        let own = own.map(|own| policy.event.decision_id(&own.to_string()));
+        events.insert([ordered(at_us), hash, ROW, !index], &[own.as_slice().as_flattened()]);
+    }
+    let events = events.finish();
+    let (mut events, mut group) = (events.iter().peekable(), Vec::new());
+    while let Some(&(first, _)) = events.peek() {
+        progress.advance(0)?;
+        group.clear();
+        group.extend(std::iter::from_fn(|| events.next_if(|(key, _)| key[..2] == first[..2])));
+        let (decisions, rows) = group.split_at(group.partition_point(|(key, _)| key[2] == DECISION));
+        if rows.len() <= decisions.len() {
+            continue;
+        }
+        // Event IDs identify the decided rows. Without IDs, the newest rows are assumed to be decided.
+        let (ids, mut left) = (FxHashSet::from_iter(decisions.iter().map(|(_, id)| id)), decisions.len());
+        for (key, id) in rows {
+            match left > 0 && (id.is_empty() || ids.contains(id)) {
+                true => left -= 1,
+                false => undecided.insert([!key[3]], &[]),
+            }
+        }
+    }
+    Ok(undecided.finish())
+}
