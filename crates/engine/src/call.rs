@@ -15,7 +15,7 @@ pub type PartitionId = u16;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Target {
     Partition(PartitionId),
-    /// All partitions. Multi-partition calls run one at a time.
+    /// All partitions, or those of the call's footprint if its procedure computes one.
     All,
 }
 
@@ -45,6 +45,7 @@ pub struct Call {
 }
 
 /// The calls received in one socket read.
+#[derive(Clone)]
 pub struct Batch {
     pub sink: Arc<dyn ReplySink>,
     /// The receive time on the front end's monotonic clock. It is returned with the replies.

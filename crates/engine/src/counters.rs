@@ -1,4 +1,4 @@
-//! Per-executor call statistics, which are published periodically. Counting is on the hot path and must stay
+//! Call statistics, which are published periodically. Counting is on the hot path and must stay
 //! cheap.
 
 use crate::partition::CallOutcome;
@@ -85,7 +85,7 @@ impl Range {
     }
 }
 
-/// An executor's cumulative statistics since startup.
+/// A node's cumulative statistics since startup.
 #[derive(Clone, Debug, Default)]
 pub struct Counters {
     pub procedures: Vec<ProcedureCounters>,
@@ -93,6 +93,12 @@ pub struct Counters {
     pub to_review: u64,
     pub rejected: u64,
     pub blocked: u64,
+    /// Calls that were restarted with more partitions.
+    pub restarts: u64,
+    /// Calls that were parked while their rows were read from disk.
+    pub parked: u64,
+    /// The time spent on work that locks all partitions.
+    pub all_partitions_ns: u64,
 }
 
 impl Counters {
@@ -115,7 +121,6 @@ impl Counters {
             CallOutcome::Aborted => counters.aborts += 1,
             CallOutcome::Failed => counters.failures += 1,
             CallOutcome::Duplicate => counters.repeats += 1,
-            CallOutcome::Interrupted => unreachable!("interrupted calls are counted after they are retried"),
             CallOutcome::Committed(decision) => {
                 counters.outcomes[decision.outcome as usize] += 1;
                 match decision.outcome {
@@ -132,12 +137,6 @@ impl Counters {
                 }
             }
         }
-    }
-
-    /// Returns whether the next call of the procedure should be sampled.
-    #[inline]
-    pub(crate) fn wants_sample(&self, procedure: ProcedureId) -> bool {
-        self.procedures[usize::from(procedure)].invocations.is_multiple_of(CALLS_PER_SAMPLE)
     }
 
     /// Records the measurements of a sampled call.
@@ -163,25 +162,73 @@ impl Counters {
         since
     }
 
-    /// Adds another executor's counters to these.
+    /// Adds other counters to these.
     pub fn add(&mut self, other: &Counters) {
         self.grow(other.procedures.len());
-        for (total, added) in self.procedures.iter_mut().zip(&other.procedures) {
-            total.invocations += added.invocations;
-            total.aborts += added.aborts;
-            total.repeats += added.repeats;
-            total.failures += added.failures;
-            total.outcomes.iter_mut().zip(added.outcomes).for_each(|(total, added)| *total += added);
-            total.timed.add(&added.timed);
-            if let Some(added) = &added.rules {
-                let total = total.rules.get_or_insert_default();
-                total.iter_mut().zip(added.iter()).for_each(|(total, added)| *total += added);
-            }
-        }
+        self.procedures.iter_mut().zip(&other.procedures).for_each(|(total, added)| total.add(added));
         self.accepted += other.accepted;
         self.to_review += other.to_review;
         self.rejected += other.rejected;
         self.blocked += other.blocked;
+        self.restarts += other.restarts;
+        self.parked += other.parked;
+        self.all_partitions_ns += other.all_partitions_ns;
+    }
+}
+
+impl ProcedureCounters {
+    fn add(&mut self, added: &ProcedureCounters) {
+        self.invocations += added.invocations;
+        self.aborts += added.aborts;
+        self.repeats += added.repeats;
+        self.failures += added.failures;
+        self.outcomes.iter_mut().zip(added.outcomes).for_each(|(total, added)| *total += added);
+        self.timed.add(&added.timed);
+        if let Some(added) = &added.rules {
+            let total = self.rules.get_or_insert_default();
+            total.iter_mut().zip(added.iter()).for_each(|(total, added)| *total += added);
+        }
+    }
+}
+
+/// The counters of one job. The cost of collecting them depends only on the procedures that it called.
+#[derive(Default)]
+pub(crate) struct JobCounters {
+    pub new: Counters,
+    called: Vec<ProcedureId>,
+    /// The number of invocations of each procedure that have been collected.
+    collected: Vec<u64>,
+}
+
+impl JobCounters {
+    pub(crate) fn grow(&mut self, procedures: usize) {
+        self.new.grow(procedures);
+        self.collected.resize(self.new.procedures.len(), 0);
+    }
+
+    #[inline]
+    pub(crate) fn count(&mut self, procedure: ProcedureId, outcome: CallOutcome) {
+        if self.new.procedures[usize::from(procedure)].invocations == 0 {
+            self.called.push(procedure);
+        }
+        self.new.count(procedure, outcome);
+    }
+
+    /// Returns whether the next call of the procedure should be sampled.
+    #[inline]
+    pub(crate) fn wants_sample(&self, procedure: ProcedureId) -> bool {
+        let index = usize::from(procedure);
+        (self.collected[index] + self.new.procedures[index].invocations).is_multiple_of(CALLS_PER_SAMPLE)
+    }
+
+    pub(crate) fn drain_into(&mut self, total: &mut Counters) {
+        let mut procedures = std::mem::take(&mut self.new.procedures);
+        total.grow(procedures.len());
+        for index in self.called.drain(..).map(usize::from) {
+            self.collected[index] += procedures[index].invocations;
+            total.procedures[index].add(&std::mem::take(&mut procedures[index]));
+        }
+        total.add(&std::mem::replace(&mut self.new, Counters { procedures, ..Counters::default() }));
     }
 }
 
@@ -192,13 +239,17 @@ mod tests {
 
     #[test]
     fn calls_are_sampled_periodically_starting_with_first() {
-        let mut counters = Counters::new(2);
+        let (mut counters, mut job) = (Counters::default(), JobCounters::default());
+        job.grow(2);
         for call in 0..200 {
-            if counters.wants_sample(1) {
+            if job.wants_sample(1) {
                 let sample = Sample { execution_ns: 100 + call, result_bytes: 10, parameter_bytes: 5 };
-                counters.sample(1, sample);
+                job.new.sample(1, sample);
             }
-            counters.count(1, CallOutcome::Aborted);
+            job.count(1, CallOutcome::Aborted);
+            if call % 10 == 9 {
+                job.drain_into(&mut counters);
+            }
         }
         let timed = counters.procedures[1].timed;
         assert_eq!(timed.calls, 4, "0, 64, 128, 192");

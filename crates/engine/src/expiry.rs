@@ -4,7 +4,10 @@
 //! materialized views see ordinary deletes. [`DecisionRetention`] determines when decisions, labels and
 //! reviews expire.
 
+mod disk;
+
 use crate::{idempotency, limits};
+use disk::{DiskExpiry, Search};
 use std::ops::Bound;
 use tollgate_procedures::builtin::{self, exports};
 use tollgate_registry::Registry;
@@ -16,7 +19,7 @@ use tollgate_schema::{
     types::Type,
     value::Value,
 };
-use tollgate_storage::{Store, SweepCursor, dynamic, key};
+use tollgate_storage::{Store, SweepCursor, dynamic, key, tier::DiskError};
 
 /// Retention limits for streams and idempotency sessions.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -90,8 +93,11 @@ struct TtlTable {
     cursor: SweepCursor,
     /// The number of pages that the last run left for later ticks.
     pages_left: usize,
+    disk: DiskExpiry,
     /// The earliest start time of the next run.
     due_us: i64,
+    /// Whether a disk read has failed since a row was last deleted.
+    is_failing: bool,
     expired: ExpiryCounts,
 }
 
@@ -117,6 +123,8 @@ impl Expiry {
                 index,
                 cursor: SweepCursor::default(),
                 pages_left: 0,
+                disk: DiskExpiry::default(),
+                is_failing: false,
                 due_us: i64::MIN,
                 expired,
             })
@@ -134,6 +142,11 @@ impl Expiry {
         }
     }
 
+    /// Restarts the passes over disk rows. Call this after a rollback, which may have restored rows.
+    pub(crate) fn rewind(&mut self) {
+        self.tables.iter_mut().for_each(|expiring| expiring.disk = DiskExpiry::default());
+    }
+
     /// Returns the expiry counts of each table with a TTL.
     pub(crate) fn expired(&self) -> impl Iterator<Item = ExpiryCounts> {
         self.tables.iter().map(|expiring| expiring.expired)
@@ -141,14 +154,25 @@ impl Expiry {
 
     /// Returns whether a scan is in progress or any table needs more than one run per second.
     pub(crate) fn needs_ticks(&self) -> bool {
-        self.tables.iter().any(|expiring| expiring.pages_left > 0 || expiring.ttl.max_frequency > 1)
+        self.tables.iter().any(|expiring| {
+            expiring.pages_left > 0 || expiring.disk.is_behind() || expiring.ttl.max_frequency > 1
+        })
     }
 
     /// Deletes a bounded number of the rows that have expired at `now_us`.
     pub(crate) fn run(&mut self, store: &mut Store, registry: &Registry, now_us: i64, retention: &Retention) {
         for expiring in &mut self.tables {
-            expiring.run(store, registry, now_us);
+            if let Err(error) = DiskError::catch(|| expiring.run(store, registry, now_us)) {
+                // The rows that were found but not deleted must be found again.
+                (expiring.disk, expiring.pages_left) = (DiskExpiry::default(), 0);
+                if !std::mem::replace(&mut expiring.is_failing, true) {
+                    let table = &store.catalog().table(expiring.table).name;
+                    tracing::error!(%table, %error, "cannot expire rows; retrying");
+                }
+            }
         }
+        store.release_pins();
+        store.discard_copy_changes();
         self.trim_streams(store, retention);
         if !builtin::has_tables(store) {
             return;
@@ -187,8 +211,8 @@ impl TtlTable {
         let interval_us = 1_000_000 / i64::from(self.ttl.max_frequency.max(1));
         // The clock may have been set back.
         self.due_us = self.due_us.min(now_us.saturating_add(interval_us));
-        if now_us < self.due_us && self.pages_left > 0 {
-            return self.expire_batch(store, registry, now_us);
+        if now_us < self.due_us && (self.pages_left > 0 || self.disk.is_behind()) {
+            return self.expire_batch(store, registry, now_us, false);
         }
         for _ in 0..RUNS_PER_TICK_MAX {
             if now_us < self.due_us {
@@ -198,38 +222,47 @@ impl TtlTable {
             let late_us = now_us.saturating_sub(self.due_us);
             self.due_us = if late_us > 1_000_000 { now_us } else { self.due_us } + interval_us;
             self.expired.last_rows = 0;
-            self.pages_left = if self.index.is_none() { SWEEP_PAGES_MAX } else { 0 };
-            self.expire_batch(store, registry, now_us);
+            self.pages_left = SWEEP_PAGES_MAX;
+            self.expire_batch(store, registry, now_us, true);
         }
     }
 
     /// Deletes expired rows until the current run has reached the batch size.
-    fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64) {
+    fn expire_batch(&mut self, store: &mut Store, registry: &Registry, now_us: i64, is_first: bool) {
         let def = store.catalog().table(self.table).clone();
         let batch = self.ttl.batch_size as usize - self.expired.last_rows as usize;
         // A row has expired if `column * unit < now - period`.
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
-        let expired = match self.index {
-            Some(index) => find_by_index(store, self.table, &def, self.ttl.column, index, cutoff, batch),
-            None if store.count(self.table) == 0 => {
+        let (table, column, has_disk_rows) = (self.table, self.ttl.column, store.has_disk_rows(self.table));
+        if !has_disk_rows {
+            self.disk = DiskExpiry::default();
+        }
+        // An index scan would read the expired disk rows again until a flush has removed them.
+        let expired = match self.index.filter(|_| !has_disk_rows) {
+            Some(index) => {
                 self.pages_left = 0;
+                find_by_index(store, table, &def, column, index, cutoff, batch)
+            }
+            None if store.count(table) == 0 => {
+                (self.pages_left, self.disk) = (0, DiskExpiry::default());
                 Vec::new()
             }
             None => {
-                let (lifetimes, column) = (
-                    DecisionRetention::of(self.table, store, registry.policies(), registry.catalog()),
-                    self.ttl.column,
-                );
-                self.find_by_scan(store, batch, |row| match &lifetimes {
-                    Some(lifetimes) => lifetimes.has_expired(row, cutoff_us),
+                let retention = DecisionRetention::of(table, store, registry.policies(), registry.catalog());
+                let search = Search { store, table, retention: retention.as_ref(), cutoff, is_first };
+                let mut expired = if has_disk_rows { self.disk.step(&search, batch) } else { Vec::new() };
+                expired.extend(self.find_by_scan(store, batch - expired.len(), |row| match &retention {
+                    Some(retention) => retention.has_expired(row, cutoff_us),
                     None => ttl_value(&column_value(&def, row, column)).is_some_and(|value| value < cutoff),
-                })
+                }));
+                expired
             }
         };
         let deleted =
             expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
+        self.is_failing &= deleted == 0;
         self.expired.rows += deleted;
         self.expired.last_rows += deleted;
         self.expired.last_us = now_us;
@@ -249,7 +282,7 @@ impl TtlTable {
     ) -> Vec<RowBuf> {
         let mut expired = Vec::new();
         let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
-        while self.pages_left > 0 {
+        while self.pages_left > 0 && batch > 0 {
             let (pages, found_before) = (self.pages_left.min(pages_per_tick), expired.len());
             let next = store.sweep(self.table, self.cursor, pages, &mut |row| {
                 if has_expired(row) {
@@ -307,7 +340,7 @@ fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
     Some((from, to))
 }
 
-/// Deletes an existing row and returns whether that succeeded. If a materialized view rejects the delete, for
+/// Deletes a row and returns whether that succeeded. If a materialized view rejects the delete, for
 /// example because a sum would overflow, a later run retries it.
 fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) -> bool {
     let outcome = match def.kind {
@@ -317,7 +350,7 @@ fn delete(store: &mut Store, table: TableId, def: &TableDef, row: RowRef<'_>) ->
     if let Err(error) = &outcome {
         tracing::debug!(table = %def.name, %error, "cannot delete expired row");
     }
-    outcome.is_ok()
+    outcome == Ok(true)
 }
 
 #[cfg(test)]

@@ -76,6 +76,9 @@ impl Failure {
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
             Abort::Statement(text) => Failure::new(FailureKind::Statement, text),
             Abort::Interrupted(text) => Failure::new(FailureKind::Interrupted, text),
+            Abort::Unavailable(text) => {
+                Failure::new(FailureKind::Unavailable, format!("not applied: {text}"))
+            }
             Abort::Internal(_) => Failure::new(FailureKind::Internal, abort.to_string()),
         }
     }

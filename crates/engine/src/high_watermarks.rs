@@ -58,6 +58,14 @@ impl HighWatermarks {
         self.streams.write().entry(stream).or_insert_with(new).clone()
     }
 
+    /// Publishes the watermarks of a committed block and wakes readers.
+    pub(crate) fn publish(&self, partition: PartitionId, advance: &WatermarkAdvance) {
+        advance.streams.iter().for_each(|(stream, end)| stream.publish(partition, *end));
+        for &LogEnd { topic, part, next_offset } in &advance.logs {
+            self.logs.get_or_create(topic).publish(part, next_offset);
+        }
+    }
+
     /// Returns the offset after the stream's last committed row in `partition`.
     pub fn end(&self, stream: TableId, partition: PartitionId) -> u64 {
         self.get_or_create(stream).end(partition)
@@ -124,7 +132,7 @@ impl TopicWatermarks {
 
 /// The publisher of one partition's high watermarks.
 pub(crate) struct PartitionHighWatermarks {
-    shared: Arc<HighWatermarks>,
+    pub shared: Arc<HighWatermarks>,
     partition: PartitionId,
     streams: Vec<Stream>,
 }
@@ -142,6 +150,12 @@ pub(crate) struct WatermarkAdvance {
     /// Each changed stream with its end offset after the block.
     streams: Vec<(Arc<StreamWatermarks>, u64)>,
     logs: Vec<LogEnd>,
+}
+
+impl WatermarkAdvance {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.streams.is_empty() && self.logs.is_empty()
+    }
 }
 
 impl PartitionHighWatermarks {
@@ -194,10 +208,7 @@ impl PartitionHighWatermarks {
 
     /// Publishes the watermarks of a committed block and wakes readers.
     pub(crate) fn publish(&self, advance: &WatermarkAdvance) {
-        advance.streams.iter().for_each(|(stream, end)| stream.publish(self.partition, *end));
-        for &LogEnd { topic, part, next_offset } in &advance.logs {
-            self.shared.logs.get_or_create(topic).publish(part, next_offset);
-        }
+        self.shared.publish(self.partition, advance);
     }
 }
 

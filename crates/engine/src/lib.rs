@@ -1,14 +1,16 @@
 //! The deterministic partition executor. It consumes calls and replicated log events, and produces replies
 //! and log entries. The server and the simulator drive the same code, passing in time and I/O.
 //!
-//! An [`engine`] owns several [`partition`]s. Each [`call`] appends its effects to the partition's open
-//! [`block`]. The blocks of one [`round`] form a log entry, and [`replies`] are held until it commits.
+//! The [`engine`] owns the [`partition`]s and lends them to [`job`]s, which run [`call`]s in parallel. A
+//! job's effects join the open [`block`] of each of its partitions. The blocks of one [`round`] form a log
+//! entry, and [`replies`] are held until it commits.
 //!
 //! [`idempotency`] and [`forwarding`] deduplicate retries. [`long_calls`] isolates slow procedures,
 //! [`ingest_batch`] runs Kafka records as calls, and [`expiry`] enforces TTLs and stream retention.
 
 pub mod block;
 pub mod call;
+mod commit;
 pub mod counters;
 pub mod engine;
 pub mod expiry;
@@ -17,10 +19,14 @@ pub mod forwarding;
 pub mod high_watermarks;
 pub mod idempotency;
 pub mod ingest_batch;
+pub mod job;
 pub mod limits;
 pub mod long_calls;
 pub mod partition;
 mod prefetch;
+mod queue;
+pub mod read_ahead;
 pub mod replies;
 pub mod round;
 pub mod running;
+pub mod submission;

@@ -1,9 +1,18 @@
 //! Size and time limits of the engine.
 
-/// The effect size at which a block is cut, even if the log is busy.
-pub const BLOCK_EFFECT_BYTES_MAX: usize = 4 << 20;
+/// The effect size at which a round is cut, even if the log is busy.
+pub const ROUND_CUT_BYTES: usize = 4 << 20;
 
-/// Maximum size of the effects in the open blocks after a call: half of the maximum WAL record size. An
+/// Maximum number of a partition's calls that run as one job. This bounds the batching delay.
+pub const JOB_CALLS_MAX: usize = 768;
+
+/// The size of the parameters or effects that cost about as much to process as one small call.
+pub const BYTES_PER_WEIGHT: usize = 128;
+
+/// The total size of the queued calls above which front ends have to wait.
+pub const QUEUED_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum size of the effects of a job after a call: half of the maximum WAL record size. An
 /// oversized record would stop the leader, and then its successor when the call is retried.
 pub const CALL_EFFECT_BYTES_MAX: usize = 512 << 20;
 

@@ -1,55 +1,34 @@
-//! The state machine of one partition: its rows, its open block and its uncommitted blocks.
+//! One partition: its rows, its clock, and the undo records of its uncommitted transactions.
 //!
-//! This module runs calls, and `commit` processes events from the replicated log. The leader executes calls
-//! before earlier ones have committed, which requires these rules (see `docs/internals/invariants.md`):
-//!
-//! - A reply, even to a read, is sent only after the state that it depends on has committed (invariant 1).
-//! - Undo records are retained until commit. A deposed leader rolls back to the committed prefix (invariant
-//!   2).
-//! - Each reply waits for the term and index of its entry. If a successor commits the entry, the reply is
-//!   still sent. If the entry is overwritten, the call fails as "not applied".
-//! - A new leader executes calls only after it has applied an entry of its own term.
+//! The leader retains undo records until commit, so that it can roll back to the committed prefix if it is
+//! deposed (invariant 2).
 
-pub(crate) mod commit;
+pub(crate) mod events;
 pub(crate) mod ingest;
 
 use crate::{
     block,
-    call::{Batch, Call, PartitionId},
+    call::PartitionId,
+    engine::Freshness,
     expiry::{Expiry, ExpiryCounts, Retention},
     failure::{Failure, FailureKind},
     high_watermarks::{HighWatermarks, PartitionHighWatermarks, WatermarkAdvance},
-    idempotency::{self, CommittedCall, KeyState},
     limits,
-    replies::Replies,
     round::RoundError,
-    running::CallTracker,
 };
-use tollgate_cluster::{
-    consensus::{Digest, LeaderEpoch},
-    planted_bug::PlantedBug,
-    replica::Position,
-};
-use tollgate_procedures::{
-    Abort, Results, Tx, builtin::logs, interrupt::Interrupted, procedure::Code, transaction::Decision,
-};
-use tollgate_registry::{Registry, registry::RegisteredProcedure};
+use events::PartitionEvent;
+use std::sync::Arc;
+use tollgate_cluster::{consensus::Digest, replica::Position};
+use tollgate_procedures::{builtin::logs, transaction::Decision};
+use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
-    codec::response,
     fingerprint::LegacyCatalogs,
 };
 use tollgate_storage::{
-    CatalogChangeError, EffectError, HistorySlice, ReadSnapshot, Savepoint, Scope, Store, WriteError,
+    CatalogChangeError, EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, tier::DiskError,
 };
 
-pub(crate) use ingest::Observer;
-
-use std::{
-    collections::VecDeque,
-    panic::{AssertUnwindSafe, catch_unwind},
-    sync::Arc,
-};
 pub use tollgate_procedures::abort::panic_text;
 
 /// An unrecoverable partition error. The process exits, because continuing would serve incorrect state.
@@ -59,6 +38,8 @@ pub enum FatalError {
     Block { partition: PartitionId, index: u64, error: block::BlockError },
     #[error("partition {partition}, log index {index}: {error}")]
     Effects { partition: PartitionId, index: u64, error: EffectError },
+    #[error("partition {partition}, log index {index}: {error}")]
+    Disk { partition: PartitionId, index: u64, error: DiskError },
     #[error("log index {index}: {error}")]
     Round { index: u64, error: RoundError },
     #[error(
@@ -76,8 +57,6 @@ pub(crate) enum CallOutcome {
     Committed(Decision),
     /// The call was a duplicate and received the stored reply.
     Duplicate,
-    /// The call ran too long and was rolled back. It gets no reply yet, because it will be restarted.
-    Interrupted,
     Aborted,
     Failed,
 }
@@ -91,32 +70,31 @@ impl CallOutcome {
     }
 }
 
-/// One partition's rows and uncommitted blocks.
+/// One partition's rows and their log position.
 pub struct Partition {
     pub id: PartitionId,
-    /// The current leader epoch, or `None` if the partition does not accept calls.
-    leader_epoch: Option<LeaderEpoch>,
+    is_serving: bool,
     store: Store,
     /// Catalogs for blocks written before the catalog was stored with the data.
     legacy: Arc<LegacyCatalogs>,
     /// The catalog that expiry and the high watermarks were last updated for.
     catalog: Arc<Catalog>,
-    /// The catalog at the start of the open block, and its fingerprint.
+    /// The catalog before the undrained effects, and its fingerprint.
     block_catalog: (Arc<Catalog>, u32),
-    open: OpenBlock,
-    pending: VecDeque<PendingBlock>,
-    /// Replies to read-only calls, each with the read index request that it waits for.
-    reads: VecDeque<(u64, Replies)>,
-    /// Ticks spent waiting for pending blocks since the leader epoch ended.
-    idle_ticks: u32,
+    /// The number of transactions whose effects have not been drained.
+    transactions: u32,
+    /// Whether the replicas compare digests after those transactions.
+    needs_digest: bool,
+    /// The events to process before the partition is used, and the log position that they lead up to.
+    events: (Vec<PartitionEvent>, Position),
     /// The end of the last committed block. Undo records reach back to this savepoint.
     committed: Savepoint,
-    /// Whether the store contains the uncommitted effects of `pending` and `open`.
-    has_uncommitted_writes: bool,
+    /// The end of the drained effects.
+    drained: Savepoint,
     /// The position of the last committed entry applied to the store.
     applied: Position,
     last_timestamp_us: i64,
-    freezes: Vec<PendingFreeze>,
+    pub(crate) captures: Vec<Capture>,
     expiry: Expiry,
     watermarks: Option<PartitionHighWatermarks>,
     /// Topic end offsets to publish with the next block, even if it does not write to those topics.
@@ -125,24 +103,6 @@ pub struct Partition {
     pub sessions_max: u64,
     /// The receiver of the read snapshots that are used to compare replicas.
     pub digest_publisher: Option<Publish>,
-}
-
-#[derive(Default)]
-struct OpenBlock {
-    replies: Replies,
-    /// The encoded receipts of forwarded calls.
-    receipts: Vec<u8>,
-    transactions: u32,
-    /// Whether the replicas compare digests after this block.
-    needs_digest: bool,
-}
-
-struct PendingBlock {
-    position: Position,
-    end: Savepoint,
-    /// The high watermarks to publish on commit.
-    advance: WatermarkAdvance,
-    replies: Replies,
 }
 
 /// A read snapshot of a partition at a log position.
@@ -173,13 +133,10 @@ pub type Publish = Arc<dyn Fn(PositionedSnapshot) + Send + Sync>;
 /// cannot continue.
 pub type PublishSlice = Box<dyn FnOnce(Option<HistorySlice>) + Send>;
 
-/// A read snapshot that is waiting to be published.
-struct PendingFreeze {
-    /// The log index of the last block in the snapshot.
-    index: u64,
-    publish: Box<dyn FnOnce() + Send>,
-    /// The read index request that must be confirmed first, if any.
-    read_ticket: Option<u64>,
+/// A read snapshot of the leader, which must not be published before its content has committed.
+pub(crate) struct Capture {
+    pub freshness: Freshness,
+    pub publish: Box<dyn FnOnce(Position) + Send>,
 }
 
 /// The committed state from which a partition starts: a snapshot, or an empty store.
@@ -204,20 +161,19 @@ impl Partition {
         let expiry = Expiry::new(store.catalog());
         Partition {
             id,
-            leader_epoch: None,
+            is_serving: false,
             legacy,
             catalog: store.catalog().clone(),
             block_catalog: (store.catalog().clone(), store.fingerprint()),
             store,
-            open: OpenBlock::default(),
-            pending: VecDeque::new(),
-            reads: VecDeque::new(),
-            idle_ticks: 0,
+            transactions: 0,
+            needs_digest: false,
+            events: (Vec::new(), position),
             committed,
-            has_uncommitted_writes: false,
+            drained: committed,
             applied: position,
             last_timestamp_us: timestamp_us,
-            freezes: Vec::new(),
+            captures: Vec::new(),
             expiry,
             watermarks: None,
             unpublished_logs: Vec::new(),
@@ -228,21 +184,20 @@ impl Partition {
 
     /// Returns whether the partition accepts calls.
     pub fn is_serving(&self) -> bool {
-        self.leader_epoch.is_some()
-    }
-
-    pub(crate) fn leader_epoch(&self) -> Option<LeaderEpoch> {
-        self.leader_epoch
+        self.is_serving
     }
 
     pub fn store(&self) -> &Store {
         &self.store
     }
 
-    /// Returns the store, for multi-partition transactions. After writing, call `record_transaction` or roll
-    /// back.
-    pub(crate) fn store_mut(&mut self) -> &mut Store {
+    /// Returns the store. After a logged write, call `record_transaction` or roll back.
+    pub fn store_mut(&mut self) -> &mut Store {
         &mut self.store
+    }
+
+    pub(crate) fn applied(&self) -> Position {
+        self.applied
     }
 
     pub fn applied_index(&self) -> u64 {
@@ -265,150 +220,19 @@ impl Partition {
         now_us.max(self.last_timestamp_us + 1)
     }
 
-    /// Returns whether the partition has no uncommitted blocks and no pending replies.
-    pub(crate) fn is_settled(&self) -> bool {
-        self.pending.is_empty() && self.reads.is_empty() && !self.has_block() && self.open.replies.is_empty()
+    /// Rebinds the procedures if this partition has another catalog than `registry`. Returns whether it did.
+    pub fn sync_registry(&self, registry: &SharedRegistry) -> bool {
+        let catalog = self.store.catalog();
+        let has_changed = !Arc::ptr_eq(catalog, registry.get().catalog()) && !catalog.tables.is_empty();
+        if has_changed {
+            registry.switch_catalog(&self.store);
+        }
+        has_changed
     }
 
-    /// Runs one call and queues its reply with the open block. `running` exposes the call to the watchdog.
-    pub(crate) fn run(
-        &mut self,
-        registered: &RegisteredProcedure,
-        batch: &Batch,
-        call: &Call,
-        now_us: i64,
-        running: &CallTracker,
-    ) -> CallOutcome {
-        if let Some(outcome) = self.deduplicate(registered, batch, call) {
-            return outcome;
-        }
-        let timestamp_us = self.next_timestamp_us(now_us);
-        let savepoint = self.store.mark();
-        let start = response::begin_success(&mut self.open.replies.bytes);
-        self.store.allow_only_deletes(batch.allows_only_deletes(registered));
-        let outcome = self.execute(registered, batch.parameters(call), timestamp_us, running);
-        let outcome = outcome.and_then(|(tables, decision)| {
-            response::end_success(&mut self.open.replies.bytes, start, call.handle, tables);
-            reserve_reply(batch, self.open.replies.bytes.len() - start)?;
-            if call.idempotency_key.is_none() {
-                return Ok(decision);
-            }
-            let reply = self.open.replies.bytes.split_off(start);
-            self.store_session(registered, batch, call, &reply, timestamp_us)?;
-            self.open.replies.bytes.extend_from_slice(&reply);
-            Ok(decision)
-        });
-        match outcome {
-            Ok(decision) => {
-                self.open.replies.close_frame(&batch.sink, batch.received_us);
-                let wrote = self.store.mark() != savepoint;
-                self.open.transactions += u32::from(wrote);
-                self.has_uncommitted_writes |= wrote;
-                CallOutcome::Committed(decision)
-            }
-            Err(abort) => {
-                // Save the catalog, because the error may refer to a table that the rollback removes.
-                let catalog = self.store.catalog().clone();
-                self.store.rollback_to(savepoint);
-                self.open.replies.bytes.truncate(start);
-                if will_restart(&abort, running) {
-                    return CallOutcome::Interrupted;
-                }
-                let failure = Failure::from_abort(abort, &catalog);
-                fail(&mut self.open.replies, batch, call, failure)
-            }
-        }
-    }
-
-    /// Runs a procedure. Returns the number of result tables appended to the open replies, and the decision.
-    /// On error, the caller must roll back the writes and discard those tables.
-    #[inline]
-    fn execute(
-        &mut self,
-        registered: &RegisteredProcedure,
-        parameters: &[u8],
-        timestamp_us: i64,
-        running: &CallTracker,
-    ) -> Result<(u16, Decision), Abort> {
-        let Code::Single(code) = &registered.procedure.code else {
-            unreachable!("the front end routes only single-partition procedures here")
-        };
-        let savepoint = self.store.mark();
-        self.store.guard(Scope::One);
-        self.store.guard_tokens(registered.token_columns.as_ref());
-        let number = running.begin(Some(self.id), registered.id);
-        let tx = Tx::new(&mut self.store, &registered.tables, timestamp_us, timestamp_us as u64)
-            .in_partition(self.id.into());
-        let mut tx = tx.interrupted_by(&running.interrupt, number).with_policy(registered.rule_evaluator());
-        let mut results = Results::new(&mut self.open.replies.bytes);
-        // A panic in one procedure must not take down the partition.
-        let outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
-        running.finish();
-        let (count, decision) = (results.tables(), tx.decision());
-        let violation = self.store.unguard();
-        match outcome {
-            // Report `NoSpace` even if the procedure returned a different error, so that the client knows
-            // that a retry can succeed.
-            _ if matches!(violation, Some(WriteError::NoSpace)) => {}
-            Ok(Ok(())) if registered.procedure.read_only && self.store.mark() != savepoint => {
-                return Err(Abort::Internal("a read-only procedure attempted a write".to_string()));
-            }
-            Ok(outcome) => outcome?,
-            Err(panic) => return Err(abort_from_panic(&*panic, running)),
-        }
-        check_effect_bytes(self.store.effect_bytes())?;
-        violation.map_or(Ok((count, decision)), |error| Err(Abort::Write(error)))
-    }
-
-    /// Queues the stored reply or a key conflict if the call's idempotency key was already used. Returns
-    /// `None` if the call should run. Read-only calls always run.
-    #[inline]
-    pub(crate) fn deduplicate(
-        &mut self,
-        registered: &RegisteredProcedure,
-        batch: &Batch,
-        call: &Call,
-    ) -> Option<CallOutcome> {
-        let key = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only)?;
-        let replies = &mut self.open.replies;
-        match idempotency::find(&self.store, &registered.procedure.name, key, batch.parameters(call)) {
-            KeyState::Unused => None,
-            KeyState::Reply(reply) => {
-                reply.write(&mut replies.bytes, call.handle);
-                replies.close_frame(&batch.sink, batch.received_us);
-                batch.sink.on_duplicate(call.handle);
-                Some(CallOutcome::Duplicate)
-            }
-            KeyState::Conflict => {
-                let failure = Failure::new(FailureKind::KeyReused, idempotency::REUSED);
-                Some(fail(replies, batch, call, failure))
-            }
-        }
-    }
-
-    /// Stores the reply to a call with an idempotency key, as part of the call's transaction.
-    pub(crate) fn store_session(
-        &mut self,
-        registered: &RegisteredProcedure,
-        batch: &Batch,
-        call: &Call,
-        reply: &[u8],
-        timestamp_us: i64,
-    ) -> Result<(), Abort> {
-        let Some(key) = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only) else {
-            return Ok(());
-        };
-        if PlantedBug::DuplicateExecution.is_planted() {
-            return Ok(());
-        }
-        let (procedure, parameters) = (registered.procedure.name.as_str(), batch.parameters(call));
-        let committed_call = CommittedCall { procedure, key, parameters, timestamp_us };
-        idempotency::store_reply(&mut self.store, committed_call, reply, self.sessions_max)
-            .map_err(|error| Abort::Row(format!("cannot store the reply for the idempotency key: {error}")))
-    }
-
-    /// Deletes a bounded number of expired rows in a separate transaction.
-    pub(crate) fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, retention: &Retention) {
+    /// Deletes a bounded number of expired rows in a separate transaction. If `by_age` is false, only size
+    /// limits apply.
+    pub fn expire(&mut self, registry: &Registry, now_us: i64, by_age: bool, retention: &Retention) {
         if !self.is_serving() {
             return;
         }
@@ -426,28 +250,25 @@ impl Partition {
         }
     }
 
-    /// Counts a transaction in the open block, which ensures that the block is proposed.
+    /// Counts a transaction, which ensures that the leader proposes a block for this partition.
     pub fn record_transaction(&mut self) {
-        self.open.transactions += 1;
-        self.has_uncommitted_writes = true;
+        self.transactions += u32::from(self.is_serving);
     }
 
-    /// Returns the replies that are queued with the open block.
-    pub(crate) fn open_replies(&mut self) -> &mut Replies {
-        &mut self.open.replies
+    pub(crate) fn has_transactions(&self) -> bool {
+        self.transactions > 0
     }
 
-    pub(crate) fn open_receipts(&self) -> &[u8] {
-        &self.open.receipts
+    fn has_uncommitted_writes(&self) -> bool {
+        self.has_transactions() || self.drained != self.committed
     }
 
-    pub(crate) fn open_replies_and_receipts(&mut self) -> (&Replies, &mut Vec<u8>) {
-        (&self.open.replies, &mut self.open.receipts)
+    pub(crate) fn needs_ticks(&self) -> bool {
+        self.is_serving && self.expiry.needs_ticks()
     }
 
-    /// Returns the size of the effects and receipts in the open block.
-    pub(crate) fn open_effect_bytes(&self) -> usize {
-        self.store.effect_bytes() + self.open.receipts.len()
+    pub fn high_watermarks(&self) -> Option<Arc<HighWatermarks>> {
+        self.watermarks.as_ref().map(|watermarks| watermarks.shared.clone())
     }
 
     /// Updates expiry and the high watermarks if the catalog has changed.
@@ -479,10 +300,7 @@ impl Partition {
     ///
     /// Panics if the partition has uncommitted writes.
     pub fn attach_high_watermarks(&mut self, shared: Arc<HighWatermarks>) {
-        assert!(
-            !self.has_uncommitted_writes && self.open.transactions == 0,
-            "the partition has uncommitted writes"
-        );
+        assert!(!self.has_uncommitted_writes(), "the partition has uncommitted writes");
         self.watermarks = Some(PartitionHighWatermarks::new(shared, self.id, &self.catalog));
         self.publish_all_high_watermarks();
     }
@@ -512,55 +330,4 @@ impl Partition {
             })
             .collect()
     }
-
-    /// Returns whether the open block must be cut, even if the log is busy.
-    pub(crate) fn is_full(&self) -> bool {
-        self.open_effect_bytes() >= limits::BLOCK_EFFECT_BYTES_MAX
-    }
-}
-
-/// Rejects a call whose effects are too large for the log.
-#[inline]
-pub(crate) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
-    const MIB: usize = limits::CALL_EFFECT_BYTES_MAX >> 20;
-    if bytes <= limits::CALL_EFFECT_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Abort::user(format!(
-        "the call changes more than {MIB} MiB across all partitions; split it into smaller calls"
-    )))
-}
-
-/// Rejects a call if there is no memory for its reply. Small pipelined calls can have very large replies.
-#[inline]
-pub(crate) fn reserve_reply(batch: &Batch, bytes: usize) -> Result<(), Abort> {
-    if bytes <= limits::UNRESERVED_REPLY_BYTES_MAX {
-        return Ok(());
-    }
-    batch.sink.reserve_reply(bytes).map_err(Abort::Statement)
-}
-
-/// Converts a procedure's panic payload into an [`Abort`].
-pub(crate) fn abort_from_panic(panic: &(dyn std::any::Any + Send), running: &CallTracker) -> Abort {
-    if panic.is::<Interrupted>() {
-        return Abort::Interrupted(running.reason());
-    }
-    Abort::Internal(panic_text(panic))
-}
-
-/// Returns whether an aborted call was interrupted while running inline, and will be restarted as a long
-/// call.
-pub(crate) fn will_restart(abort: &Abort, running: &CallTracker) -> bool {
-    matches!(abort, Abort::Interrupted(_)) && !running.is_isolated()
-}
-
-/// Queues the failure reply for a call that was rolled back.
-#[cold]
-pub(crate) fn fail(replies: &mut Replies, batch: &Batch, call: &Call, mut failure: Failure) -> CallOutcome {
-    if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &batch.shortage) {
-        failure = Failure::no_space(shortage);
-    }
-    let outcome = CallOutcome::from_failure(&failure);
-    replies.fail(batch, call, failure);
-    outcome
 }

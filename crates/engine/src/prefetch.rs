@@ -84,18 +84,10 @@ pub(crate) trait Stores {
     fn store(&self, id: PartitionId) -> Option<&Store>;
 }
 
-impl Stores for [Option<Partition>] {
+impl Stores for [Option<Box<Partition>>] {
     #[inline]
     fn store(&self, id: PartitionId) -> Option<&Store> {
         Some(self.get(usize::from(id))?.as_ref()?.store())
-    }
-}
-
-/// A single store, for calls that all run in the same partition.
-impl Stores for Store {
-    #[inline]
-    fn store(&self, _id: PartitionId) -> Option<&Store> {
-        Some(self)
     }
 }
 

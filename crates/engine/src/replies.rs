@@ -66,11 +66,16 @@ impl Replies {
         self.failed.get(index).map(|failed| &failed.call)
     }
 
-    pub(crate) fn append(&mut self, other: Replies) {
+    /// Moves all replies of `other` to the end of these.
+    pub(crate) fn append(&mut self, other: &mut Replies) {
+        if self.is_empty() {
+            return std::mem::swap(self, other);
+        }
         let offset = self.bytes.len();
-        self.bytes.extend_from_slice(&other.bytes);
-        self.parts.extend(other.parts.into_iter().map(|part| Part { end: part.end + offset, ..part }));
-        self.failed.extend(other.failed);
+        self.bytes.append(&mut other.bytes);
+        other.bytes.shrink_to(SPARE_BYTES_MAX);
+        self.parts.extend(other.parts.drain(..).map(|part| Part { end: part.end + offset, ..part }));
+        self.failed.append(&mut other.failed);
     }
 
     /// Replaces every reply with a retryable failure, because the calls were rolled back.
@@ -135,7 +140,7 @@ impl ConnectionReplies {
     }
 }
 
-/// Maximum number of pooled buffers. It exceeds the number of blocks that a partition has in flight.
+/// Maximum number of pooled buffers. It exceeds the number of rounds in flight.
 const SPARES_MAX: usize = 32;
 /// Maximum capacity of a pooled buffer, well above the typical size.
 const SPARE_BYTES_MAX: usize = 1 << 20;

@@ -1,4 +1,4 @@
-//! The encoding of a *round*: one log entry with the blocks that an executor proposed together. A round
+//! The encoding of a *round*: one log entry with the blocks that the leader proposed together. A round
 //! commits atomically, which makes multi-partition transactions atomic.
 //!
 //! | Bytes | Field |

@@ -11,7 +11,7 @@ use std::sync::{
 use tollgate_procedures::interrupt::Interrupt;
 use tollgate_registry::registry::ProcedureId;
 
-/// The running call of one engine, written by its executor and read by the watchdog.
+/// The running call of one job, written by its executor and read by the watchdog.
 #[derive(Default)]
 // The executor writes this on every call, so align it to avoid false sharing.
 #[repr(align(128))]
@@ -39,7 +39,7 @@ pub struct RunningCall {
 const ALL: PartitionId = PartitionId::MAX;
 
 impl CallTracker {
-    /// Creates a tracker for a long call on detached partitions. If such a call is canceled, it fails instead
+    /// Creates a tracker for a long call on its own thread. If such a call is canceled, it fails instead
     /// of being restarted.
     pub fn isolated() -> CallTracker {
         CallTracker { is_isolated: true, ..CallTracker::default() }

@@ -1,15 +1,10 @@
-//! Execution of ingest batches.
-//!
-//! Each record is a call that succeeds or fails independently. All records commit together with the
-//! producer's sequence state, so a retried batch is not executed twice.
+//! A partition's bookkeeping for ingest batches: producer sequences, topic offsets and dead letters.
 
-use super::{CallOutcome, Partition, fail, will_restart};
+use super::{CallOutcome, Partition};
 use crate::{
-    call::{Batch, Call},
+    call::Call,
     failure::Failure,
-    ingest_batch::{IngestCall, IngestHeader, IngestReader, IngestRecord},
-    prefetch::{Prefetcher, UpcomingCall},
-    running::CallTracker,
+    ingest_batch::{IngestHeader, IngestReader, IngestRecord},
 };
 use tollgate_procedures::{
     Abort, Results, Tx,
@@ -22,7 +17,7 @@ use tollgate_procedures::{
 use tollgate_protocol::kafka::records::{BatchWriter, Compression, NewRecord};
 use tollgate_registry::registry::RegisteredProcedure;
 use tollgate_schema::{catalog::Catalog, codec::response};
-use tollgate_storage::{Savepoint, WriteError};
+use tollgate_storage::WriteError;
 
 /// The size at which a dead-letter batch is closed. The last record may overshoot it, but the record size
 /// limit keeps the batch below the maximum batch size.
@@ -79,68 +74,7 @@ fn producer_batch(header: &IngestHeader<'_>) -> Option<ProducerBatch> {
     (producer >= 0).then_some(ProducerBatch { topic, part, producer, epoch, sequence, count })
 }
 
-/// Monitoring hooks for the records of an ingest batch.
-pub(crate) struct Observer<'a> {
-    pub running: &'a CallTracker,
-    /// A callback that receives each record's outcome. If the batch is restarted, its records are reported
-    /// again.
-    pub count: &'a mut dyn FnMut(CallOutcome),
-}
-
 impl Partition {
-    /// Runs an ingest batch and queues its reply with the open block.
-    pub(crate) fn run_ingest_batch(
-        &mut self,
-        registered: &RegisteredProcedure,
-        batch: &Batch,
-        call: &Call,
-        now_us: i64,
-        observer: &mut Observer<'_>,
-    ) -> CallOutcome {
-        let (header, records) = IngestReader::new(batch.parameters(call));
-        let savepoint = self.store.mark();
-        let outcome = match self.admit(&header, now_us) {
-            (Admission::New, _) if batch.shortage.is_some() => Err(WriteError::NoSpace.into()),
-            (Admission::New, _) => self.run_share(registered, &header, records, now_us, observer),
-            admission => Ok(admission),
-        };
-        match outcome {
-            Ok(result) => {
-                write_reply(&mut self.open.replies.bytes, call, result);
-                self.open.replies.close_frame(&batch.sink, batch.received_us);
-                self.record_writes_since(savepoint);
-                CallOutcome::Committed(Default::default())
-            }
-            Err(abort) => {
-                let catalog = self.store.catalog().clone();
-                self.store.rollback_to(savepoint);
-                if will_restart(&abort, observer.running) {
-                    return CallOutcome::Interrupted;
-                }
-                let failure = Failure::from_abort(abort, &catalog);
-                fail(&mut self.open.replies, batch, call, failure)
-            }
-        }
-    }
-
-    fn record_writes_since(&mut self, savepoint: Savepoint) {
-        if self.store.mark() != savepoint {
-            self.record_transaction();
-        }
-    }
-
-    fn run_share<'a>(
-        &mut self,
-        registered: &RegisteredProcedure,
-        header: &IngestHeader<'a>,
-        records: IngestReader<'a>,
-        now_us: i64,
-        observer: &mut Observer<'_>,
-    ) -> Result<(Admission, i64), Abort> {
-        let letters = self.run_records(registered, records, now_us, observer)?;
-        Ok((Admission::New, self.finish_share(header, &letters, now_us)?))
-    }
-
     /// Checks the producer's epoch and sequence for this partition's share of a batch. For a duplicate, also
     /// returns the original base offset.
     pub(crate) fn admit(&mut self, header: &IngestHeader<'_>, now_us: i64) -> (Admission, i64) {
@@ -171,50 +105,6 @@ impl Partition {
             write_dead_letters(&mut tx, header, (dead_letters, i32::from(self.id)), letters)?;
         }
         Ok(base_offset)
-    }
-
-    fn run_records<'a>(
-        &mut self,
-        registered: &RegisteredProcedure,
-        records: IngestReader<'a>,
-        now_us: i64,
-        observer: &mut Observer<'_>,
-    ) -> Result<Vec<DeadLetter<'a>>, Abort> {
-        let mut letters = Vec::new();
-        let id = self.id;
-        let upcoming = records.clone().map(|record| match record.call {
-            IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, id, parameters),
-            IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, id, &[]),
-        });
-        let mut prefetcher = Prefetcher::new(upcoming);
-        for record in records {
-            prefetcher.advance(&self.store);
-            let parameters = match record.call {
-                IngestCall::Parameters(parameters) => parameters,
-                IngestCall::Unreadable(reason) => {
-                    letters.push(DeadLetter { record, reason: reason.to_string() });
-                    continue;
-                }
-            };
-            let timestamp_us = self.next_timestamp_us(now_us);
-            let (savepoint, replies_end) = (self.store.mark(), self.open.replies.bytes.len());
-            let outcome = self.execute(registered, parameters, timestamp_us, observer.running);
-            // Producers do not receive result tables.
-            self.open.replies.bytes.truncate(replies_end);
-            match outcome {
-                Ok((_, decision)) => (observer.count)(CallOutcome::Committed(decision)),
-                // The whole batch will be restarted.
-                Err(abort) if will_restart(&abort, observer.running) => return Err(abort),
-                Err(abort) => {
-                    let (letter, outcome) =
-                        DeadLetter::from_abort(record, abort, registered, self.store.catalog());
-                    self.store.rollback_to(savepoint);
-                    (observer.count)(outcome);
-                    letters.push(letter);
-                }
-            }
-        }
-        Ok(letters)
     }
 }
 

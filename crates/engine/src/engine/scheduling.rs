@@ -1,0 +1,335 @@
+//! The life cycle of work: it is queued, assigned to a job, and then either finished or queued again.
+
+use super::{Connection, Engine};
+use crate::{
+    call::{Batch, Call, PayloadKind, Target},
+    commit::DEPOSED,
+    job::{Assignment, Job, Restart, Visitor, Work, reject},
+    limits,
+    long_calls::single_call_batch,
+    partition::{CallOutcome, Partition},
+    queue::{Entry, EntryId},
+    read_ahead::ParkedCall,
+    running::CallTracker,
+    submission::{Keys, Submission},
+};
+use std::{mem::take, sync::Arc};
+use tollgate_cluster::consensus::LeaderEpoch;
+use tollgate_procedures::PartitionSet;
+
+/// The weight up to which a job takes the calls of further partitions, to share its fixed costs.
+const JOB_WEIGHT_MIN: usize = 32;
+/// The number of restarts, or of calls behind the restarted one, beyond which it is cheaper to lock all
+/// partitions than to discover them one by one.
+const RESTARTS_MAX: u32 = 3;
+/// Maximum number of partitions with long calls whose waiting calls raise the queue limit.
+const LONG_QUEUES_MAX: usize = 8;
+/// Maximum number of calls for which a removed entry retains its buffers.
+const RETAINED_CALLS_MAX: usize = 256;
+
+/// A request to run a callback on partitions, which are locked together.
+pub struct Visit {
+    pub partitions: PartitionSet,
+    pub visitor: Visitor,
+    /// Whether the visit waits for the calls that were queued before it.
+    pub is_ordered: bool,
+    /// Whether a network thread must not run the callback.
+    pub needs_executor: bool,
+    /// The estimated cost, measured in small calls. Use 0 if nobody waits for the visit.
+    pub weight: usize,
+}
+
+impl Visit {
+    /// Creates an ordered visit.
+    pub fn new(partitions: PartitionSet, visitor: impl FnMut(&mut Partition) + Send + 'static) -> Visit {
+        Visit { partitions, visitor: Box::new(visitor), is_ordered: true, needs_executor: true, weight: 1 }
+    }
+
+    /// Creates an ordered visit of one partition.
+    pub fn once(partition: u16, visitor: impl FnOnce(&mut Partition) + Send + 'static) -> Visit {
+        let mut visitor = Some(visitor);
+        Visit::new(PartitionSet::one(partition), move |it| visitor.take().map_or((), |visitor| visitor(it)))
+    }
+}
+
+impl Engine {
+    /// Queues the calls that belong to the connection's current phase. Returns whether that was all of them.
+    pub(super) fn queue_phase(&mut self, connection: &mut Connection, submission: &mut Submission) -> bool {
+        let (epoch, needs_executor) = (submission.leader_epoch, submission.needs_executor);
+        let (batch, footprints) = (&submission.batch, &mut submission.footprints);
+        let long = self.long_partitions();
+        // The partitions whose `Slot::tail` is valid.
+        let mut cached = PartitionSet::EMPTY;
+        for (index, call) in batch.calls.iter().enumerate().skip(submission.next) {
+            let phase = footprints.front().filter(|(keyed, _)| *keyed == index).map(|_| call.procedure);
+            if phase != connection.phase && connection.references > 0 {
+                submission.next = index;
+                return false;
+            }
+            connection.phase = phase;
+            let footprint = phase.and_then(|_| footprints.pop_front()).map(|(_, footprint)| footprint);
+            let (partitions, slot) = match (&footprint, call.target) {
+                (Some((footprint, _)), _) => (footprint.partitions, None),
+                (None, Target::All) => (self.all_partitions(), None),
+                (None, Target::Partition(id)) if id < self.ring.partitions() => {
+                    (PartitionSet::one(id), Some(usize::from(id)))
+                }
+                (None, Target::Partition(_)) => {
+                    reject(batch, call, "the partition does not exist");
+                    continue;
+                }
+            };
+            if partitions.intersects(long) {
+                if self.admit_delayed(batch, call, partitions) {
+                    let id = self.entry_for(partitions, footprint, epoch);
+                    self.add_call(connection, id, &Arc::new(single_call_batch(batch, call)), 0, true);
+                }
+                cached = cached.difference(partitions);
+                continue;
+            }
+            let tail = slot.filter(|_| cached.intersects(partitions)).and_then(|slot| self.slots[slot].tail);
+            let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
+            let is_full = self.add_call(connection, id, batch, index, needs_executor);
+            match slot.filter(|_| !is_full) {
+                Some(slot) => (self.slots[slot].tail, cached) = (Some(id), cached.union(partitions)),
+                None => cached = cached.difference(partitions),
+            }
+        }
+        true
+    }
+
+    /// Admits a call that has to wait for a long call, or rejects it if too many are waiting.
+    #[cold]
+    fn admit_delayed(&mut self, batch: &Batch, call: &Call, needed: PartitionSet) -> bool {
+        let busy = self.long_partitions().iter().find(|id| needed.contains(*id)).expect("they intersect");
+        let delayed_bytes = &mut self.slots[usize::from(busy)].delayed_bytes;
+        if *delayed_bytes > 0 && *delayed_bytes + queued_bytes(call) > limits::LONG_CALL_WAITING_BYTES_MAX {
+            self.counters.grow(usize::from(call.procedure) + 1);
+            self.counters.count(call.procedure, CallOutcome::Failed);
+            reject(batch, call, "nothing was done: the partition is busy with a long call; please try again");
+            return false;
+        }
+        *delayed_bytes += queued_bytes(call);
+        true
+    }
+
+    /// Returns the entry for a new call. Consecutive calls without a footprint share one.
+    fn entry_for(
+        &mut self,
+        partitions: PartitionSet,
+        footprint: Option<Keys>,
+        epoch: Option<LeaderEpoch>,
+    ) -> EntryId {
+        if let Some((footprint, home)) = footprint {
+            let id = self.queue.push_keyed(footprint, home);
+            let work = &mut self.queue.entry(id).work;
+            (work.is_keyed, work.needs_executor, work.leader_epoch) = (true, true, epoch);
+            return id;
+        }
+        let has_space = |work: &Work| {
+            work.visitor.is_none() && work.leader_epoch == epoch && work.weight < limits::JOB_CALLS_MAX
+        };
+        let tail = self.queue.tail(partitions).filter(|id| has_space(&self.queue.entry(*id).work));
+        let id = tail.unwrap_or_else(|| self.queue.push_exclusive(partitions));
+        self.queue.entry(id).work.leader_epoch = epoch;
+        id
+    }
+
+    /// Appends a call to an entry, and returns whether the entry is full.
+    #[inline]
+    fn add_call(
+        &mut self,
+        connection: &mut Connection,
+        id: EntryId,
+        batch: &Arc<Batch>,
+        index: usize,
+        needs_executor: bool,
+    ) -> bool {
+        let (work, call) = (&mut self.queue.entry(id).work, &batch.calls[index]);
+        if !work.batches.last().is_some_and(|last| Arc::ptr_eq(last, batch)) {
+            work.batches.push(batch.clone());
+            connection.references += 1;
+            work.needs_executor |= needs_executor;
+        }
+        work.calls.push((work.batches.len() as u32 - 1, index as u32));
+        let (weight, bytes) = (1 + call.parameters.len() / limits::BYTES_PER_WEIGHT, queued_bytes(call));
+        (work.weight, work.bytes) = (work.weight + weight, work.bytes + bytes);
+        (self.waiting_weight, self.queued_bytes) = (self.waiting_weight + weight, self.queued_bytes + bytes);
+        work.weight >= limits::JOB_CALLS_MAX
+    }
+
+    /// Queues a visit.
+    pub fn visit(&mut self, Visit { partitions, visitor, is_ordered, needs_executor, weight }: Visit) {
+        let id = match is_ordered {
+            true => self.queue.push_exclusive(partitions),
+            false => self.queue.push_unordered(partitions),
+        };
+        let work = &mut self.queue.entry(id).work;
+        (work.visitor, work.needs_executor, work.weight) = (Some(visitor), needs_executor, weight);
+        self.waiting_weight += weight;
+    }
+
+    /// Returns the partitions that long calls hold.
+    pub fn long_partitions(&self) -> PartitionSet {
+        self.queue.long_partitions()
+    }
+
+    /// Returns whether front ends should stop submitting calls. Calls behind a long call have their own
+    /// limit, so that they do not hold up other partitions.
+    pub fn is_full(&self) -> bool {
+        let delayed_max =
+            self.long_partitions().len().min(LONG_QUEUES_MAX) * limits::LONG_CALL_WAITING_BYTES_MAX;
+        self.queued_bytes > limits::QUEUED_BYTES_MAX + delayed_max
+    }
+
+    /// Returns whether no work is queued, parked or running.
+    pub fn is_idle(&self) -> bool {
+        self.queue.is_empty()
+    }
+
+    /// Returns the estimated cost of the waiting work, measured in small calls.
+    pub fn waiting_weight(&self) -> usize {
+        self.waiting_weight
+    }
+
+    /// Returns whether any waiting work could start now.
+    pub fn has_runnable_work(&mut self) -> bool {
+        self.queue.find(|_| true).is_some()
+    }
+
+    /// Lets a job group decisions as long as it leaves enough partitions for `threads` parallel jobs.
+    pub fn set_parallelism(&mut self, threads: usize) {
+        self.queue.group_locks_max = self.slots.len() / threads.max(2);
+    }
+
+    pub fn new_job(&self) -> Job {
+        Job::new(self.registry.clone(), self.ring.clone())
+    }
+
+    /// Moves runnable work and its partitions into an empty job. Returns `false` if there is none. Otherwise,
+    /// run the job and pass it to [`Engine::finish`].
+    pub fn assign(&mut self, job: &mut Job, is_executor: bool) -> bool {
+        // Later writes must not join the round that a read snapshot ends with.
+        if !self.pipeline.open_captures.is_empty() {
+            return false;
+        }
+        let can_run = |entry: &Entry<Work>| is_executor || !entry.work.needs_executor;
+        let can_share = |it: &Entry<Work>| !it.is_long && !it.work.is_keyed && it.work.visitor.is_none();
+        let (mut next, mut weight) = (self.queue.find(can_run), 0);
+        while let Some(id) = next.take() {
+            self.queue.start(id, &mut self.started);
+            let entry = self.queue.entry(id);
+            weight += entry.work.weight;
+            if entry.is_long {
+                job.suspended = Some(std::mem::replace(&mut job.running, Arc::new(CallTracker::isolated())));
+            } else if can_share(entry) && weight < JOB_WEIGHT_MIN {
+                next = self.queue.find(|it| can_run(it) && can_share(it) && it.work.weight < JOB_WEIGHT_MIN);
+            }
+        }
+        for id in self.started.drain(..) {
+            let entry = self.queue.entry(id);
+            self.waiting_weight -= entry.work.weight;
+            job.held = job.held.union(entry.locks);
+            job.assignments.push(Assignment { id, locks: entry.locks, work: take(&mut entry.work) });
+        }
+        for index in job.held.iter().map(usize::from) {
+            let slot = &mut self.slots[index];
+            let mut partition = slot.partition.take().expect("unlocked partitions are present");
+            partition.receive(&mut slot.events, self.pipeline.committed, self.leader_epoch);
+            job.partitions[index] = Some(partition);
+        }
+        (job.leader_epoch, job.round_bytes) = (self.leader_epoch, self.pipeline.open_bytes);
+        !job.assignments.is_empty()
+    }
+
+    /// Takes back the partitions of a job that has run, and adds its effects and replies to the open round.
+    /// Call [`Engine::flush`] afterward.
+    pub fn finish(&mut self, job: &mut Job) {
+        // If the job's epoch has ended, a rollback is already queued for its partitions.
+        let (held, is_current) = (take(&mut job.held), job.leader_epoch == self.leader_epoch);
+        self.tiered = self.tiered.difference(held);
+        for id in held.iter() {
+            let mut partition = job.partitions[usize::from(id)].take().expect("the job holds the partition");
+            if is_current {
+                self.pipeline.add_effects(&mut partition);
+                self.pipeline.open_captures.extend(partition.captures.drain(..).map(|capture| (id, capture)));
+            }
+            if partition.store().is_tiered() {
+                self.tiered.insert(id);
+            }
+            let slot = &mut self.slots[usize::from(id)];
+            (slot.partition, slot.delayed_bytes) = (Some(partition), 0);
+        }
+        if is_current {
+            self.unready = self.unready.difference(held);
+            self.pipeline.add_replies(held, &mut job.replies, &mut job.receipts);
+        } else {
+            self.pipeline.batcher.add(take(&mut job.replies).not_applied(DEPOSED));
+            job.receipts.clear();
+        }
+        job.counters.drain_into(&mut self.counters);
+        if let Some(tracker) = job.suspended.take() {
+            job.running = tracker;
+        }
+        self.queue.unlock(held);
+        assert_eq!(job.assignments.len(), job.progress.len(), "the job has not run");
+        for (assignment, (done, restart)) in job.assignments.drain(..).zip(job.progress.drain(..)) {
+            let Assignment { id, mut work, .. } = assignment;
+            work.done += done;
+            if work.done == work.calls.len() {
+                self.remove(id, work)
+            } else {
+                self.requeue(id, work, restart)
+            }
+        }
+    }
+
+    fn remove(&mut self, id: EntryId, Work { mut batches, mut calls, bytes, .. }: Work) {
+        self.queued_bytes -= bytes;
+        batches.drain(..).for_each(|batch| self.release_batch(&batch));
+        if calls.capacity() <= RETAINED_CALLS_MAX {
+            calls.clear();
+            self.queue.entry(id).work = Work { batches, calls, ..Work::default() };
+        }
+        self.queue.remove(id);
+    }
+
+    fn requeue(&mut self, id: EntryId, work: Work, restart: Option<Restart>) {
+        self.waiting_weight += work.weight;
+        let (all, entry) = (self.all_partitions(), self.queue.entry(id));
+        (entry.work, entry.is_long) = (work, matches!(restart, Some(Restart::Long)));
+        let work = &mut entry.work;
+        match restart {
+            Some(Restart::After(reads)) => {
+                work.was_parked = true;
+                self.counters.parked += 1;
+                return self.parked.push(ParkedCall { id, reads });
+            }
+            Some(Restart::With(partitions)) => {
+                work.restarts += 1;
+                self.counters.restarts += 1;
+                let is_bulk = work.remaining().len() > RESTARTS_MAX as usize
+                    || work.remaining().any(|(_, call)| call.payload_kind == PayloadKind::Ingest);
+                let needs_all = is_bulk || work.restarts > RESTARTS_MAX;
+                entry.locks = if needs_all { all } else { entry.locks.union(partitions) };
+            }
+            Some(Restart::Long) | None => {}
+        }
+        self.queue.resume(id);
+    }
+
+    /// Returns the calls that were parked since the last call. Load each one, then resume it.
+    pub fn take_parked(&mut self) -> Vec<ParkedCall> {
+        take(&mut self.parked)
+    }
+
+    pub fn resume(&mut self, call: ParkedCall) {
+        self.queue.resume(call.id);
+    }
+}
+
+/// Returns the approximate memory use of a queued call.
+#[inline]
+fn queued_bytes(call: &Call) -> usize {
+    call.parameters.len() + size_of::<Batch>() + size_of::<Call>()
+}

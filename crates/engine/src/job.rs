@@ -1,0 +1,348 @@
+//! A job: queued work together with the partitions that it has locked. A job owns its partitions while it
+//! runs, so any thread can run it without access to the [`Engine`](crate::engine::Engine).
+
+mod forwarded;
+mod ingest;
+mod transaction;
+
+use crate::{
+    call::{Arrival, Batch, Call, PartitionId, PayloadKind, Target},
+    counters::{JobCounters, Sample},
+    engine::Stopwatch,
+    failure::{Failure, FailureKind},
+    limits,
+    long_calls::ShortProcedures,
+    partition::{CallOutcome, FatalError, Partition},
+    prefetch::{Prefetcher, UpcomingCall},
+    queue::EntryId,
+    read_ahead::{self, DiskRead},
+    replies::Replies,
+    running::CallTracker,
+};
+use std::{mem::take, sync::Arc};
+use tollgate_cluster::consensus::LeaderEpoch;
+use tollgate_procedures::PartitionSet;
+use tollgate_registry::{Registry, SharedRegistry, registry::RegisteredProcedure};
+use tollgate_schema::ring::Ring;
+use tollgate_storage::{Savepoint, tier::DiskError};
+
+/// A callback that runs on each of a set of partitions, between transactions.
+pub type Visitor = Box<dyn FnMut(&mut Partition) + Send>;
+
+/// The content of a queue entry: a sequence of calls, or a visitor.
+#[derive(Default)]
+pub(crate) struct Work {
+    pub batches: Vec<Arc<Batch>>,
+    /// The calls, as indexes into `batches` and into that batch's calls.
+    pub calls: Vec<(u32, u32)>,
+    pub visitor: Option<Visitor>,
+    /// The leader epoch in which the calls arrived. In a later one, their procedures may be outdated.
+    pub leader_epoch: Option<LeaderEpoch>,
+    /// The number of calls that have finished.
+    pub done: usize,
+    pub restarts: u32,
+    /// The estimated cost, measured in small calls.
+    pub weight: usize,
+    /// The memory that the calls occupy.
+    pub bytes: usize,
+    /// Whether a network thread must not run this work.
+    pub needs_executor: bool,
+    pub is_keyed: bool,
+    pub was_parked: bool,
+}
+
+impl Work {
+    #[inline]
+    pub(crate) fn remaining(&self) -> impl ExactSizeIterator<Item = (&Batch, &Call)> {
+        self.calls[self.done..].iter().map(|&(batch, call)| {
+            let batch = &*self.batches[batch as usize];
+            (batch, &batch.calls[call as usize])
+        })
+    }
+}
+
+/// The reason that a call has to run again later. It has left no changes and no reply.
+pub(crate) enum Restart {
+    /// It needs these partitions too.
+    With(PartitionSet),
+    /// It must run as a long call.
+    Long,
+    /// It waits for these reads.
+    After(Vec<DiskRead>),
+}
+
+/// A queue entry that is part of a job.
+pub(crate) struct Assignment {
+    pub id: EntryId,
+    pub locks: PartitionSet,
+    pub work: Work,
+}
+
+/// The partitions that a transaction may access.
+#[derive(Default)]
+struct Scope {
+    set: PartitionSet,
+    /// The members of `set`, which are faster to iterate in this form.
+    ids: Vec<PartitionId>,
+}
+
+impl Scope {
+    fn assign(&mut self, set: PartitionSet) {
+        self.set = set;
+        self.ids.clear();
+        self.ids.extend(set.iter());
+    }
+}
+
+/// A reusable execution context. The engine fills it in `assign` and empties it in `finish`.
+pub struct Job {
+    registry: Arc<SharedRegistry>,
+    ring: Arc<Ring>,
+    /// Indexed by partition ID. `None` for partitions that are not `held`.
+    pub(crate) partitions: Vec<Option<Box<Partition>>>,
+    pub(crate) held: PartitionSet,
+    pub(crate) leader_epoch: Option<LeaderEpoch>,
+    pub(crate) assignments: Vec<Assignment>,
+    /// For each assignment, the number of calls that finished and the reason that the next one did not.
+    pub(crate) progress: Vec<(usize, Option<Restart>)>,
+    pub(crate) replies: Replies,
+    /// The encoded receipts of forwarded calls.
+    pub(crate) receipts: Vec<u8>,
+    /// The size that the open round would have with this job's effects.
+    pub(crate) round_bytes: usize,
+    pub(crate) counters: JobCounters,
+    pub(crate) running: Arc<CallTracker>,
+    /// The job's own tracker, while `running` is that of a long call.
+    pub(crate) suspended: Option<Arc<CallTracker>>,
+    stopwatch: Option<Stopwatch>,
+    /// If `None`, no call is treated as long.
+    short_procedures: Option<Arc<ShortProcedures>>,
+    scope: Scope,
+    /// A stack with one savepoint per partition for the call, and another for an ingest record.
+    savepoints: Vec<Savepoint>,
+}
+
+impl Job {
+    pub(crate) fn new(registry: Arc<SharedRegistry>, ring: Arc<Ring>) -> Job {
+        Job {
+            partitions: (0..ring.partitions()).map(|_| None).collect(),
+            registry,
+            ring,
+            held: PartitionSet::EMPTY,
+            leader_epoch: None,
+            assignments: Vec::new(),
+            progress: Vec::new(),
+            replies: Replies::default(),
+            receipts: Vec::new(),
+            round_bytes: 0,
+            counters: JobCounters::default(),
+            running: Arc::default(),
+            suspended: None,
+            stopwatch: None,
+            short_procedures: None,
+            scope: Scope::default(),
+            savepoints: Vec::new(),
+        }
+    }
+
+    /// Enables execution time statistics and the isolation of long calls.
+    pub fn timed(self, stopwatch: Stopwatch, short_procedures: Arc<ShortProcedures>) -> Job {
+        Job { stopwatch: Some(stopwatch), short_procedures: Some(short_procedures), ..self }
+    }
+
+    /// Returns the tracker of the running call, for the watchdog. Each long call has a new one.
+    pub fn running(&self) -> &Arc<CallTracker> {
+        &self.running
+    }
+
+    /// Returns the call if the job is a single long call, which should get its own thread.
+    pub fn long_call(&self) -> Option<&Call> {
+        let assignment = self.assignments.first().filter(|_| self.running.is_isolated())?;
+        assignment.work.remaining().next().map(|(_, call)| call)
+    }
+
+    pub fn has_calls(&self) -> bool {
+        self.assignments.first().is_some_and(|assignment| assignment.work.visitor.is_none())
+    }
+
+    /// Returns the estimated cost of the job, measured in small calls.
+    pub fn weight(&self) -> usize {
+        self.assignments.iter().map(|assignment| assignment.work.weight).sum()
+    }
+
+    #[inline]
+    fn partition(&mut self, id: PartitionId) -> &mut Partition {
+        self.partitions[usize::from(id)].as_mut().expect("the job holds the partition")
+    }
+
+    /// Runs the job. `now_us` is the current time in microseconds since the Unix epoch.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a partition cannot apply the committed entries that it has yet to process.
+    pub fn run(&mut self, now_us: i64) -> Result<(), FatalError> {
+        self.held.iter().try_for_each(|id| self.partition(id).catch_up())?;
+        let mut assignments = take(&mut self.assignments);
+        let holds_all = assignments.iter().any(|it| it.locks.len() == self.partitions.len());
+        let started = self.stopwatch.filter(|_| holds_all).map(|stopwatch| (stopwatch, stopwatch()));
+        if let [Assignment { work: Work { visitor: Some(visitor), .. }, .. }] = &mut assignments[..] {
+            for id in self.held.iter() {
+                if let Err(error) = DiskError::catch(|| visitor(self.partition(id))) {
+                    tracing::error!(partition = id, "a background read failed: {error}");
+                }
+                self.partition(id).store_mut().release_pins();
+            }
+            self.progress.push((0, None));
+        } else {
+            self.run_calls(&assignments, now_us);
+        }
+        if let Some((stopwatch, started_ns)) = started {
+            self.counters.new.all_partitions_ns += stopwatch().saturating_sub(started_ns);
+        }
+        self.assignments = assignments;
+        Ok(())
+    }
+
+    fn run_calls(&mut self, assignments: &[Assignment], now_us: i64) {
+        let (initial, mut changed) = (self.registry.get_owned(), None::<Arc<Registry>>);
+        self.counters.grow(initial.procedures().len());
+        let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
+        let mut prefetcher = Prefetcher::new(
+            calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
+        );
+        let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
+        let (mut scope, mut current_batch, mut forwarded) = (take(&mut self.scope), std::ptr::null(), None);
+        for Assignment { locks, work, .. } in assignments {
+            scope.assign(*locks);
+            let mut done = 0;
+            let outcome = work.remaining().take(calls_max).try_for_each(|(batch, call)| {
+                prefetcher.advance(&self.partitions[..]);
+                if !std::ptr::eq(current_batch, batch) {
+                    self.running.set_caller(&batch.sink);
+                    (current_batch, forwarded) = (std::ptr::from_ref(batch), batch.sink.forwarded());
+                }
+                let registry = changed.as_ref().unwrap_or(&initial);
+                let request =
+                    Request { registered: registry.get(call.procedure), batch, call, scope: &scope, now_us };
+                self.check_deferral(&request, work)?;
+                let outcome = match forwarded {
+                    _ if !self.leads(work) => Ok(reject(batch, call, NOT_LEADER)),
+                    None => self.run_sampled(&request),
+                    Some(forwarded) => self.run_forwarded(forwarded, &request),
+                }?;
+                if call.payload_kind == PayloadKind::Parameters {
+                    self.counters.count(call.procedure, outcome);
+                }
+                if let CallOutcome::Aborted | CallOutcome::Failed = outcome {
+                    batch.sink.on_rollback(call.procedure, outcome == CallOutcome::Aborted);
+                }
+                // Later calls must use procedures that are bound to the new catalog.
+                if call.target == Target::All
+                    && self.is_all(&scope)
+                    && self.partitions[0].as_ref().is_some_and(|first| first.sync_registry(&self.registry))
+                {
+                    self.counters.grow(changed.insert(self.registry.get_owned()).procedures().len());
+                }
+                done += 1;
+                Ok(())
+            });
+            self.progress.push((done, outcome.err()));
+        }
+        self.scope = scope;
+        self.running.clear_caller();
+    }
+
+    #[inline]
+    fn is_all(&self, scope: &Scope) -> bool {
+        scope.ids.len() == self.partitions.len()
+    }
+
+    #[inline]
+    fn leads(&self, work: &Work) -> bool {
+        self.leader_epoch.is_some() && self.leader_epoch == work.leader_epoch
+    }
+
+    /// Checks whether a call must first move to its own thread or wait for the disk.
+    #[inline]
+    fn check_deferral(&self, request: &Request<'_>, work: &Work) -> Result<(), Restart> {
+        if !self.leads(work) || self.running.is_isolated() {
+            return Ok(());
+        }
+        if work.is_keyed && !work.was_parked {
+            let mut held = request.scope.ids.iter().flat_map(|id| &self.partitions[usize::from(*id)]);
+            if let Some(policy) = &request.registered.policy
+                && held.any(|partition| partition.store().is_tiered())
+            {
+                let (stores, parameters) = (&self.partitions[..], request.parameters());
+                let reads = read_ahead::missing(policy, &self.ring, stores, parameters, request.now_us);
+                if !reads.is_empty() {
+                    return Err(Restart::After(reads));
+                }
+            }
+        }
+        let is_short = self.short_procedures.as_ref().is_none_or(|it| it.is_short(request.call.procedure));
+        if is_short { Ok(()) } else { Err(Restart::Long) }
+    }
+
+    #[inline(always)]
+    fn run_sampled(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
+        let Request { registered, batch, call, .. } = *request;
+        if self.round_bytes > limits::ROUND_EFFECT_BYTES_MAX {
+            let text = "nothing was done: too many changes are waiting to be logged; please try again";
+            return Ok(reject(batch, call, text));
+        }
+        // The topic is about to switch to the new procedure. Running the records now would turn them into
+        // dead letters.
+        if call.payload_kind == PayloadKind::Ingest && registered.is_retired() {
+            return Ok(reject(batch, call, "the topic's procedure is being replaced; please try again"));
+        }
+        let stopwatch = self.stopwatch.filter(|_| self.counters.wants_sample(call.procedure));
+        let before = stopwatch.map(|stopwatch| (stopwatch, stopwatch(), self.replies.bytes.len()));
+        let outcome = self.run_transaction(request)?;
+        if let Some((stopwatch, started_ns, reply_start)) = before {
+            let sample = Sample {
+                execution_ns: stopwatch().saturating_sub(started_ns),
+                result_bytes: (self.replies.bytes.len() - reply_start) as u64,
+                parameter_bytes: call.parameters.len() as u64,
+            };
+            self.counters.new.sample(call.procedure, sample);
+        }
+        Ok(outcome)
+    }
+}
+
+/// A call with everything that is needed to run it.
+#[derive(Clone, Copy)]
+struct Request<'a> {
+    registered: &'a RegisteredProcedure,
+    batch: &'a Batch,
+    call: &'a Call,
+    scope: &'a Scope,
+    now_us: i64,
+}
+
+impl<'a> Request<'a> {
+    #[inline]
+    fn parameters(&self) -> &'a [u8] {
+        self.batch.parameters(self.call)
+    }
+
+    /// Returns the partition of a single-partition call, or else the first one in scope.
+    #[inline]
+    fn home(&self) -> PartitionId {
+        match self.call.target {
+            Target::Partition(id) => id,
+            Target::All => self.scope.ids[0],
+        }
+    }
+}
+
+const NOT_LEADER: &str = "not applied: this node is not the leader; please try again";
+
+/// Immediately fails a call that has not run.
+#[cold]
+pub(crate) fn reject(batch: &Batch, call: &Call, text: &str) -> CallOutcome {
+    let failure = Failure::new(FailureKind::Unavailable, text);
+    batch.sink.send(Vec::new(), vec![(call.handle, failure)], &[Arrival::one(batch.received_us)]);
+    CallOutcome::Failed
+}

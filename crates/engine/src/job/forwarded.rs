@@ -1,0 +1,48 @@
+//! Runs forwarded calls and writes their receipts (see [`crate::forwarding`]).
+
+use super::{Job, NOT_LEADER, Request, Restart, reject};
+use crate::{
+    failure::FailureKind,
+    forwarding::{Forwarded, Receipt},
+    partition::CallOutcome,
+};
+
+impl Job {
+    #[inline(never)]
+    pub(super) fn run_forwarded(
+        &mut self,
+        forwarded: &Forwarded,
+        request: &Request<'_>,
+    ) -> Result<CallOutcome, Restart> {
+        let Request { registered, batch, call, .. } = *request;
+        if !forwarded.channel.is_open_in(self.leader_epoch) {
+            return Ok(reject(batch, call, NOT_LEADER));
+        }
+        let (reply_start, failures_before) = (self.replies.bytes.len(), self.replies.failure_count());
+        let bytes_before = self.round_bytes;
+        let outcome = self.run_sampled(request)?;
+        let has_written = self.round_bytes != bytes_before;
+        if !has_written && (registered.procedure.read_only || forwarded.write_failure.is_none()) {
+            return Ok(outcome);
+        }
+        let (mut reply, mut failure_frame) = (&self.replies.bytes[reply_start..], Vec::new());
+        if let Some((failed, write)) = self.replies.failure(failures_before).zip(forwarded.write_failure)
+            && !matches!(
+                failed.1.kind,
+                FailureKind::Interrupted | FailureKind::Unavailable | FailureKind::NoSpace
+            )
+        {
+            write(&mut failure_frame, vec![failed.clone()]);
+            reply = &failure_frame;
+        }
+        if !reply.is_empty() {
+            let ((id, step), start) = ((forwarded.identify)(call.handle), self.receipts.len());
+            Receipt { request: id, step, reply }.write(&mut self.receipts);
+            self.round_bytes += self.receipts.len() - start;
+            if !has_written {
+                self.partition(request.home()).record_transaction();
+            }
+        }
+        Ok(outcome)
+    }
+}

@@ -1,0 +1,117 @@
+//! Execution of ingest batches.
+//!
+//! Each record is a call that succeeds or fails independently. All records commit together with the
+//! producer's sequence state, so a retried batch is not executed twice.
+
+use super::{
+    Job, Request, Restart, Scope,
+    transaction::{Rollback, check_effect_bytes},
+};
+use crate::{
+    call::Target,
+    ingest_batch::{IngestCall, IngestReader, IngestRecord},
+    partition::{
+        CallOutcome,
+        ingest::{DeadLetter, write_reply},
+    },
+    prefetch::{Prefetcher, UpcomingCall},
+    submission,
+};
+use tollgate_procedures::{Abort, builtin::producers::Admission, transaction::Decision};
+use tollgate_storage::WriteError;
+
+impl Job {
+    /// Runs the records of an ingest batch in order, and appends the response frame to the replies.
+    ///
+    /// Even in a multi-partition batch, each partition deduplicates its own share. A deployment can switch a
+    /// procedure between single- and multi-partition between a partially applied batch and its retry.
+    #[inline(never)]
+    pub(super) fn run_ingest_batch(&mut self, request: &Request<'_>) -> Result<(), Rollback> {
+        let Request { registered, batch, call, scope, now_us } = *request;
+        let (header, records) = IngestReader::new(request.parameters());
+        let (home, is_multi) = ([request.home()], call.target == Target::All);
+        let owners = if is_multi { &scope.ids[..] } else { &home[..] };
+        let share_of = |partition| if is_multi { usize::from(partition) } else { 0 };
+        let mut shares = Vec::from_iter(owners.iter().map(|id| self.partition(*id).admit(&header, now_us)));
+        let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
+        if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
+            write_reply(&mut self.replies.bytes, call, rejection);
+            return Ok(());
+        }
+        if batch.shortage.is_some() && find(Admission::New).is_some() {
+            return Err(Abort::Write(WriteError::NoSpace).into());
+        }
+        let records = records.filter(|record| shares[share_of(record.partition)].0 == Admission::New);
+        let mut prefetcher = Prefetcher::new(records.clone().map(|record| match record.call {
+            IngestCall::Parameters(parameters) => UpcomingCall::in_partition(registered, home[0], parameters),
+            IngestCall::Unreadable(_) => UpcomingCall::in_partition(registered, home[0], &[]),
+        }));
+        let mut letters: Vec<Vec<DeadLetter<'_>>> = owners.iter().map(|_| Vec::new()).collect();
+        let mut narrow = Scope::default();
+        for record in records {
+            prefetcher.advance(&self.partitions[..]);
+            letters[share_of(record.partition)].extend(self.run_record(request, record, &mut narrow)?);
+        }
+        check_effect_bytes(self.effect_bytes(scope))?;
+        for ((id, share), letters) in owners.iter().zip(&mut shares).zip(&letters) {
+            if let (Admission::New, base_offset) = share {
+                *base_offset = self.partition(*id).finish_share(&header, letters, now_us)?;
+            }
+        }
+        write_reply(&mut self.replies.bytes, call, shares[share_of(header.home)]);
+        Ok(())
+    }
+
+    /// Runs one record. A failed record is rolled back by itself and returned as a dead letter. On `Err`, the
+    /// whole batch must be rolled back. `narrow` is a buffer.
+    fn run_record<'a>(
+        &mut self,
+        request: &Request<'_>,
+        record: IngestRecord<'a>,
+        narrow: &mut Scope,
+    ) -> Result<Option<DeadLetter<'a>>, Rollback> {
+        let parameters = match record.call {
+            IngestCall::Parameters(parameters) => parameters,
+            IngestCall::Unreadable(reason) => {
+                return Ok(Some(DeadLetter { record, reason: reason.to_string() }));
+            }
+        };
+        let (registered, mut attempt) = (request.registered, None);
+        // Try the record's footprint first, so that its cost does not depend on the partition count.
+        if request.call.target == Target::All
+            && let Some(footprint) = submission::footprint(&registered.procedure, &self.ring, parameters)
+        {
+            narrow.assign(footprint.partitions);
+            attempt = Some(self.try_record(&Request { scope: narrow, ..*request }, parameters));
+        }
+        let attempt = attempt.filter(|result| !matches!(result, Err(Rollback::Restart(Restart::With(_)))));
+        let (letter, outcome) = match attempt.unwrap_or_else(|| self.try_record(request, parameters)) {
+            Ok(decision) => (None, CallOutcome::Committed(decision)),
+            // The record is not at fault.
+            Err(error @ (Rollback::Restart(_) | Rollback::Abort(Abort::Unavailable(_)))) => {
+                return Err(error);
+            }
+            Err(Rollback::Abort(abort)) => {
+                let catalog = self.partition(request.home()).store().catalog();
+                let (letter, outcome) = DeadLetter::from_abort(record, abort, registered, catalog);
+                (Some(letter), outcome)
+            }
+        };
+        self.counters.count(registered.id, outcome);
+        Ok(letter)
+    }
+
+    /// Runs a record's procedure, and rolls it back on error.
+    fn try_record(&mut self, request: &Request<'_>, parameters: &[u8]) -> Result<Decision, Rollback> {
+        let (first, replies_end) = (self.savepoints.len(), self.replies.bytes.len());
+        self.push_savepoints(request.scope);
+        let outcome = self.execute(request, parameters);
+        if outcome.is_err() {
+            self.roll_back(request.scope, first);
+        }
+        self.savepoints.truncate(first);
+        // Producers do not receive result tables.
+        self.replies.bytes.truncate(replies_end);
+        outcome.map(|(_, decision)| decision)
+    }
+}

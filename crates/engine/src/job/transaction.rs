@@ -1,0 +1,349 @@
+//! Runs a call as a transaction on the partitions in its scope.
+//!
+//! A single-partition procedure accesses only its own partition. Its scope is larger if it was restarted
+//! because its writes reach an entity copy.
+
+use super::{Job, Request, Restart, Scope};
+use crate::{
+    call::{PartitionId, PayloadKind, Target},
+    failure::{Failure, FailureKind},
+    idempotency::{self, CommittedCall, KeyState},
+    limits,
+    partition::{CallOutcome, Partition, panic_text},
+};
+use std::{
+    any::Any,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+};
+use tollgate_cluster::planted_bug::PlantedBug;
+use tollgate_procedures::{
+    Abort, MultiTx, PartitionSet, Results, Tx, interrupt::Interrupted, partitions::NeedsPartitions,
+    procedure::Code, transaction::Decision,
+};
+use tollgate_rules::runtime::shared_lists;
+use tollgate_schema::codec::response;
+use tollgate_storage::{
+    DeliveryError, Scope as WriteScope, SharedRows, Store, WriteError, deliver_copies, tier::DiskError,
+};
+
+/// The reason that a transaction must be rolled back.
+pub(super) enum Rollback {
+    Abort(Abort),
+    Restart(Restart),
+}
+
+impl From<Abort> for Rollback {
+    fn from(abort: Abort) -> Rollback {
+        Rollback::Abort(abort)
+    }
+}
+
+impl Job {
+    /// Runs a call and queues its reply.
+    #[inline]
+    pub(super) fn run_transaction(&mut self, request: &Request<'_>) -> Result<CallOutcome, Restart> {
+        let Request { registered, batch, call, scope, .. } = *request;
+        let key = batch.idempotency_key(call).filter(|_| !registered.procedure.read_only);
+        let session = key.map(|key| (self.session_partition(request), key));
+        if let Some((home, key)) = session
+            && let Some(outcome) = self.deduplicate(request, home, key)?
+        {
+            return Ok(outcome);
+        }
+        let (start, bytes_before) = (self.replies.bytes.len(), self.effect_bytes(scope));
+        let lists = self.publish_lists(scope);
+        self.savepoints.clear();
+        self.push_savepoints(scope);
+        let outcome = match call.payload_kind {
+            PayloadKind::Parameters => self.run_procedure(request, session),
+            PayloadKind::Ingest => self.run_ingest_batch(request).map(|()| Decision::default()),
+        };
+        let decision = match outcome {
+            Ok(decision) => decision,
+            Err(rollback) => {
+                self.replies.bytes.truncate(start);
+                return self.fail(request, rollback);
+            }
+        };
+        self.replies.close_frame(&batch.sink, batch.received_us);
+        // Reads in every partition must wait for a change to the lists to commit, so each gets a block.
+        let changed_lists =
+            self.publish_lists(scope).as_ref().map(Arc::as_ptr) != lists.as_ref().map(Arc::as_ptr);
+        for (index, &id) in scope.ids.iter().enumerate() {
+            let (savepoint, partition) = (self.savepoints[index], self.partition(id));
+            if changed_lists || partition.store().mark() != savepoint {
+                partition.record_transaction();
+            }
+        }
+        // Log the timestamp of a call on all partitions even if it wrote nothing.
+        if call.target == Target::All && self.is_all(scope) {
+            self.partition(0).record_transaction();
+        }
+        self.round_bytes += self.effect_bytes(scope) - bytes_before;
+        Ok(CallOutcome::Committed(decision))
+    }
+
+    /// Rolls a call back, and queues its failure unless it will be restarted.
+    #[cold]
+    fn fail(&mut self, request: &Request<'_>, rollback: Rollback) -> Result<CallOutcome, Restart> {
+        // Save the catalog, because the error may refer to a table that the rollback removes.
+        let catalog = self.partition(request.home()).store().catalog().clone();
+        self.roll_back(request.scope, 0);
+        let mut failure = match rollback {
+            Rollback::Abort(abort) => Failure::from_abort(abort, &catalog),
+            Rollback::Restart(restart) => return Err(restart),
+        };
+        if let (FailureKind::NoSpace, Some(shortage)) = (failure.kind, &request.batch.shortage) {
+            failure = Failure::no_space(shortage);
+        }
+        let outcome = CallOutcome::from_failure(&failure);
+        self.replies.fail(request.batch, request.call, failure);
+        Ok(outcome)
+    }
+
+    #[inline]
+    pub(super) fn push_savepoints(&mut self, scope: &Scope) {
+        for &id in &scope.ids {
+            let savepoint = self.partition(id).store().mark();
+            self.savepoints.push(savepoint);
+        }
+    }
+
+    /// Rolls back to the savepoints that start at index `first`.
+    pub(super) fn roll_back(&mut self, scope: &Scope, first: usize) {
+        for (index, &id) in (first..).zip(&scope.ids) {
+            let savepoint = self.savepoints[index];
+            self.partition(id).store_mut().rollback_to(savepoint);
+        }
+        self.publish_lists(scope);
+    }
+
+    /// Makes the lists of partition 0 visible in the others, and returns their version. Does nothing
+    /// unless `scope` has all partitions, because other calls cannot change the lists.
+    #[inline]
+    fn publish_lists(&mut self, scope: &Scope) -> Option<Arc<SharedRows>> {
+        if scope.ids.len() == 1 || !self.is_all(scope) {
+            return None;
+        }
+        shared_lists::publish(&mut stores(&mut self.partitions, scope));
+        self.partition(1).store().shared_rows().cloned()
+    }
+
+    #[inline]
+    pub(super) fn effect_bytes(&mut self, scope: &Scope) -> usize {
+        scope.ids.iter().map(|id| self.partition(*id).store().effect_bytes()).sum()
+    }
+
+    /// Runs a procedure, appends its response frame to the replies, and stores that frame in `session`.
+    #[inline]
+    fn run_procedure(
+        &mut self,
+        request: &Request<'_>,
+        session: Option<(PartitionId, &[u8])>,
+    ) -> Result<Decision, Rollback> {
+        let (start, parameters) = (response::begin_success(&mut self.replies.bytes), request.parameters());
+        let (tables, decision) = self.execute(request, parameters)?;
+        response::end_success(&mut self.replies.bytes, start, request.call.handle, tables);
+        let reply = &self.replies.bytes[start..];
+        // Small pipelined calls can have very large replies.
+        if reply.len() > limits::UNRESERVED_REPLY_BYTES_MAX {
+            request.batch.sink.reserve_reply(reply.len()).map_err(Abort::Statement)?;
+        }
+        if let Some((home, key)) = session.filter(|_| !PlantedBug::DuplicateExecution.is_planted()) {
+            let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");
+            let (procedure, rows_max) = (request.registered.procedure.name.as_str(), home.sessions_max);
+            let call = CommittedCall { procedure, key, parameters, timestamp_us: home.last_timestamp_us() };
+            idempotency::store_reply(home.store_mut(), call, reply, rows_max).map_err(|error| {
+                Abort::Row(format!("cannot store the reply for the idempotency key: {error}"))
+            })?;
+        }
+        Ok(decision)
+    }
+
+    /// Advances the partitions to a common timestamp that is later than their last ones (invariant 5).
+    #[inline]
+    fn next_timestamp_us(&mut self, scope: &Scope, now_us: i64) -> i64 {
+        let time_us = scope.ids.iter().fold(now_us, |time_us, id| self.partition(*id).earliest_us(time_us));
+        scope.ids.iter().for_each(|id| _ = self.partition(*id).next_timestamp_us(time_us));
+        time_us
+    }
+
+    /// Runs a procedure and updates the entity copies. Returns the number of result tables appended to the
+    /// replies, and the decision. On error, the caller must roll back the writes and discard those tables.
+    #[inline]
+    pub(super) fn execute(
+        &mut self,
+        request: &Request<'_>,
+        parameters: &[u8],
+    ) -> Result<(u16, Decision), Rollback> {
+        let Request { registered, batch, scope, .. } = *request;
+        let (time_us, is_all) = (self.next_timestamp_us(scope, request.now_us), self.is_all(scope));
+        let guard = |store: &mut Store, scope| {
+            store.guard(scope);
+            store.guard_tokens(registered.token_columns.as_ref());
+            store.allow_only_deletes(batch.allows_only_deletes(registered));
+        };
+        let (mut results, running) = (Results::new(&mut self.replies.bytes), &*self.running);
+        // A panic in one procedure must not take down the partition.
+        let (outcome, decision) = match (&registered.procedure.code, request.call.target) {
+            (Code::Single(code), Target::Partition(id)) => {
+                let store = self.partitions[usize::from(id)].as_mut().expect("it is in scope").store_mut();
+                guard(store, WriteScope::One);
+                let savepoint = store.mark();
+                let mut tx = Tx::new(store, &registered.tables, time_us, time_us as u64)
+                    .in_partition(id.into())
+                    .interrupted_by(&running.interrupt, running.begin(Some(id), registered.id))
+                    .with_policy(registered.rule_evaluator());
+                let mut outcome = catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results)));
+                let decision = tx.decision();
+                if registered.procedure.read_only
+                    && store.mark() != savepoint
+                    && matches!(outcome, Ok(Ok(())))
+                {
+                    outcome = Ok(Err(Abort::Internal("a read-only procedure attempted a write".to_string())));
+                }
+                (outcome, decision)
+            }
+            (Code::Multi(code), Target::All) => {
+                let mut stores = stores(&mut self.partitions, scope);
+                let write_scope = if is_all { WriteScope::All } else { WriteScope::One };
+                stores.iter_mut().for_each(|store| guard(store, write_scope));
+                let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
+                    .holding(scope.set)
+                    .interrupted_by(&running.interrupt, running.begin(None, registered.id));
+                (catch_unwind(AssertUnwindSafe(|| code(&mut tx, parameters, &mut results))), tx.decision())
+            }
+            _ => unreachable!("the router derives a call's target from its procedure"),
+        };
+        running.finish();
+        let (tables, mut violation, mut has_copy_changes) = (results.tables(), None, false);
+        for &id in &scope.ids {
+            let store = self.partition(id).store_mut();
+            violation = violation.or(store.unguard());
+            has_copy_changes |= store.has_copy_changes();
+            store.release_pins();
+        }
+        match violation {
+            // Report `NoSpace` even if the procedure returned a different error, so that the client knows
+            // that a retry can succeed.
+            Some(WriteError::NoSpace) => {}
+            Some(WriteError::Replicated { .. }) if request.call.target == Target::All && !is_all => {
+                return Err(self.restart_with(scope, PartitionSet::all(self.ring.partitions())));
+            }
+            _ => outcome.map_err(|panic| self.rollback_from_panic(request, &*panic))??,
+        }
+        violation.map_or(Ok(()), |error| Err(Abort::Write(error)))?;
+        if has_copy_changes {
+            self.deliver_copies(request)?;
+        }
+        check_effect_bytes(self.effect_bytes(scope))?;
+        Ok((tables, decision))
+    }
+
+    fn deliver_copies(&mut self, request: &Request<'_>) -> Result<(), Rollback> {
+        let mut stores = stores(&mut self.partitions, request.scope);
+        match catch_unwind(AssertUnwindSafe(|| deliver_copies(&mut stores))) {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(DeliveryError::Write(error))) => Err(Abort::Write(error).into()),
+            Ok(Err(DeliveryError::Missing(ids))) => {
+                Err(self.restart_with(request.scope, ids.into_iter().collect()))
+            }
+            Err(panic) => Err(self.rollback_from_panic(request, &*panic)),
+        }
+    }
+
+    /// Requests a restart, unless it would add no partition and therefore repeat forever.
+    fn restart_with(&self, scope: &Scope, needed: PartitionSet) -> Rollback {
+        let added = needed.difference(scope.set).iter().filter(|id| *id < self.ring.partitions());
+        match added.collect() {
+            PartitionSet::EMPTY => {
+                Abort::Internal("the procedure requested partitions that it already holds".to_string()).into()
+            }
+            added => Rollback::Restart(Restart::With(added)),
+        }
+    }
+
+    #[cold]
+    fn rollback_from_panic(&self, request: &Request<'_>, panic: &(dyn Any + Send)) -> Rollback {
+        if let Some(NeedsPartitions(needed)) = panic.downcast_ref() {
+            self.restart_with(request.scope, *needed)
+        } else if let Some(error) = panic.downcast_ref::<DiskError>() {
+            Abort::Unavailable(error.to_string()).into()
+        } else if !panic.is::<Interrupted>() {
+            Abort::Internal(panic_text(panic)).into()
+        } else if self.running.is_isolated() {
+            Abort::Interrupted(self.running.reason()).into()
+        } else {
+            self.short_procedures.iter().for_each(|short| short.record(request.call.procedure, false));
+            Rollback::Restart(Restart::Long)
+        }
+    }
+
+    /// Returns the partition that stores a call's reply for deduplication.
+    ///
+    /// A multi-partition policy uses its event's partition, because a retry may run as a single-partition
+    /// call after a deployment or the end of a shadow run. Other multi-partition procedures use partition 0.
+    fn session_partition(&self, request: &Request<'_>) -> PartitionId {
+        match (request.call.target, &request.registered.policy) {
+            (Target::Partition(id), _) => id,
+            (Target::All, Some(policy)) => policy.partition_of(&self.ring, request.parameters()).unwrap_or(0),
+            (Target::All, None) => 0,
+        }
+    }
+
+    /// Queues the stored reply or a key conflict if the idempotency key was already used. Returns `None` if
+    /// the call should run.
+    fn deduplicate(
+        &mut self,
+        request: &Request<'_>,
+        home: PartitionId,
+        key: &[u8],
+    ) -> Result<Option<CallOutcome>, Restart> {
+        let Request { registered, batch, call, scope, .. } = *request;
+        if !scope.set.contains(home) {
+            return Err(Restart::With(PartitionSet::one(home)));
+        }
+        // Early versions stored all multi-partition replies in partition 0.
+        let legacy = (home != 0 && call.target == Target::All && self.is_all(scope)).then_some(0);
+        for id in std::iter::once(home).chain(legacy) {
+            let store = self.partition(id).store();
+            match idempotency::find(store, &registered.procedure.name, key, request.parameters()) {
+                KeyState::Unused => {}
+                KeyState::Reply(reply) => {
+                    reply.write(&mut self.replies.bytes, call.handle);
+                    self.replies.close_frame(&batch.sink, batch.received_us);
+                    batch.sink.on_duplicate(call.handle);
+                    return Ok(Some(CallOutcome::Duplicate));
+                }
+                KeyState::Conflict => {
+                    self.replies.fail(batch, call, Failure::new(FailureKind::KeyReused, idempotency::REUSED));
+                    return Ok(Some(CallOutcome::Failed));
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+/// Returns the stores of the partitions in scope, in ascending order.
+fn stores<'a>(partitions: &'a mut [Option<Box<Partition>>], scope: &Scope) -> Vec<&'a mut Store> {
+    let (mut slots, mut next) = (partitions.iter_mut(), 0);
+    let store = |&id: &PartitionId| {
+        let slot = slots.nth(usize::from(id - std::mem::replace(&mut next, id + 1)));
+        slot.and_then(Option::as_mut).expect("the job holds the partition").store_mut()
+    };
+    scope.ids.iter().map(store).collect()
+}
+
+/// Rejects a call whose effects are too large for the log.
+#[inline]
+pub(super) fn check_effect_bytes(bytes: usize) -> Result<(), Abort> {
+    const MIB: usize = limits::CALL_EFFECT_BYTES_MAX >> 20;
+    if bytes <= limits::CALL_EFFECT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Abort::user(format!(
+        "the call changes more than {MIB} MiB across all partitions; split it into smaller calls"
+    )))
+}

@@ -1,0 +1,207 @@
+//! A partition's side of the log. The leader hands over effects and releases undo records, and a follower
+//! applies the leader's blocks.
+
+use super::{Capture, FatalError, Partition, PartitionState, PositionedSnapshot, Publish, PublishSlice};
+use crate::{
+    block::{self, Block},
+    commit::{OpenBlock, later},
+    engine::Freshness,
+    high_watermarks::WatermarkAdvance,
+    limits,
+    round::Part,
+};
+use bytes::Bytes;
+use std::{mem::take, sync::Arc};
+use tollgate_cluster::{consensus::LeaderEpoch, planted_bug::PlantedBug, replica::Position};
+use tollgate_storage::{Savepoint, SliceCursor, tier::DiskError};
+
+/// A log event, narrowed to one partition.
+pub(crate) enum PartitionEvent {
+    /// The partition's own writes have committed up to this savepoint.
+    Release(Savepoint),
+    /// The leader epoch has ended.
+    RollBack,
+    /// A block that the store does not contain has committed.
+    Apply(Position, Part),
+    /// A snapshot from another node replaces entries that were compacted.
+    Snapshot(Box<PartitionState>),
+}
+
+impl Partition {
+    /// Moves the effects of the recorded transactions to `block`. Returns the high watermarks to publish when
+    /// it commits.
+    pub(crate) fn drain_into(&mut self, block: &mut OpenBlock) -> WatermarkAdvance {
+        if block.transactions == 0 {
+            block.fingerprint = self.block_catalog.1;
+        }
+        if block.effects.is_empty() && self.store.effect_bytes() > limits::ROUND_CUT_BYTES {
+            block.effects = self.store.take_effects();
+        }
+        self.store.drain_effects_into(&mut block.effects);
+        self.drained = self.store.mark();
+        block.changes_catalog |= !Arc::ptr_eq(&self.block_catalog.0, self.store.catalog());
+        block.needs_digest |= take(&mut self.needs_digest);
+        block.transactions += take(&mut self.transactions);
+        (block.timestamp_us, block.end) = (self.last_timestamp_us, Some(self.drained));
+        self.begin_block();
+        self.take_watermark_advance()
+    }
+
+    /// Takes the events up to the log position `committed`. [`Partition::catch_up`] processes them.
+    pub(crate) fn receive(
+        &mut self,
+        events: &mut Vec<PartitionEvent>,
+        committed: Position,
+        leader_epoch: Option<LeaderEpoch>,
+    ) {
+        self.events.0.append(events);
+        (self.events.1, self.is_serving) = (committed, leader_epoch.is_some());
+    }
+
+    pub(crate) fn catch_up(&mut self) -> Result<(), FatalError> {
+        let (mut events, committed) = take(&mut self.events);
+        for event in events.drain(..) {
+            match event {
+                PartitionEvent::Release(end) => {
+                    self.store.release_to(end);
+                    self.committed = end;
+                }
+                PartitionEvent::RollBack => self.step_down(),
+                // A snapshot may be ahead of the log.
+                PartitionEvent::Apply(position, _) if position.index <= self.applied.index => {}
+                PartitionEvent::Apply(position, part) => {
+                    self.apply(position, Some(&part.block))?;
+                    if let Some(publish) = self.digest_publisher.as_ref().filter(|_| part.needs_digest) {
+                        publish(self.read_snapshot());
+                    }
+                }
+                PartitionEvent::Snapshot(state) => self.install(*state),
+            }
+        }
+        (self.events.0, self.applied) = (events, later(self.applied, committed));
+        Ok(())
+    }
+
+    /// Rolls back to the committed prefix (invariant 2).
+    fn step_down(&mut self) {
+        if self.has_uncommitted_writes() && !PlantedBug::NoRollback.is_planted() {
+            self.store.rollback_to(self.committed);
+            self.begin_block();
+            self.unpublished_logs.clear();
+            self.watermarks.iter_mut().for_each(|watermarks| watermarks.roll_back());
+        }
+        (self.drained, self.transactions, self.needs_digest) = (self.committed, 0, false);
+        self.captures.clear();
+        self.store.unshare();
+        self.expiry.rewind();
+    }
+
+    /// Applies a committed entry. `block` is the entry's block for this partition, if any.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the block is malformed or does not match the schema.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the partition has uncommitted writes.
+    pub fn apply(&mut self, position: Position, block: Option<&Bytes>) -> Result<(), FatalError> {
+        assert!(!self.has_uncommitted_writes(), "cannot apply a block over uncommitted writes");
+        self.applied = position;
+        let Some(block) = block else { return Ok(()) };
+        let (partition, index) = (self.id, position.index);
+        let Block { catalog, timestamp_us, effects, .. } =
+            block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
+        if catalog != self.store.fingerprint() {
+            self.adopt_legacy_catalog(catalog, index)?;
+        }
+        DiskError::catch(|| self.store.apply(&effects))
+            .map_err(|error| FatalError::Disk { partition, index, error })?
+            .map_err(|error| FatalError::Effects { partition, index, error })?;
+        self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
+        (self.committed, self.drained) = (self.store.mark(), self.store.mark());
+        // Drop the tables that a schema change replaced, because only the leader collects them later.
+        drop(self.store.take_replaced());
+        self.begin_block();
+        let advance = self.take_watermark_advance();
+        if !PlantedBug::UnpublishedHighWatermark.is_planted() {
+            self.watermarks.iter().for_each(|watermarks| watermarks.publish(&advance));
+        }
+        Ok(())
+    }
+
+    /// Switches to the legacy catalog with fingerprint `found`. Early releases recorded a catalog change only
+    /// as a different fingerprint in the block.
+    #[cold]
+    fn adopt_legacy_catalog(&mut self, found: u32, index: u64) -> Result<(), FatalError> {
+        let (partition, expected) = (self.id, self.store.fingerprint());
+        let catalog = self.legacy.find(found);
+        let catalog = catalog.ok_or(FatalError::Catalog { partition, index, found, expected })?;
+        let result = self.store.set_catalog_unlogged(&catalog);
+        result.map_err(|error| FatalError::CatalogChange { partition, index, error })
+    }
+
+    /// Records the current catalog as the one that the next block starts with.
+    fn begin_block(&mut self) {
+        if !Arc::ptr_eq(&self.block_catalog.0, self.store.catalog()) {
+            self.block_catalog = (self.store.catalog().clone(), self.store.fingerprint());
+        }
+    }
+
+    fn install(&mut self, state: PartitionState) {
+        if state.position.index <= self.applied.index {
+            return;
+        }
+        let (watermarks, digest_publisher, sessions_max) =
+            (self.watermarks.take(), self.digest_publisher.take(), self.sessions_max);
+        *self = Partition {
+            watermarks,
+            digest_publisher,
+            sessions_max,
+            is_serving: self.is_serving,
+            ..Partition::new(self.id, state, self.legacy.clone())
+        };
+        self.publish_all_high_watermarks();
+    }
+
+    /// Returns a read snapshot of the current rows. Its position is that of the last committed entry,
+    /// although a leader's rows may include uncommitted writes.
+    pub fn read_snapshot(&self) -> PositionedSnapshot {
+        PositionedSnapshot {
+            partition: self.id,
+            position: self.applied,
+            timestamp_us: self.last_timestamp_us,
+            rows: self.store.freeze(),
+        }
+    }
+
+    /// Takes a read snapshot and publishes it once its content has committed (invariant 9). Nothing is
+    /// published if the node cannot provide the requested freshness. The visit must not write afterward.
+    pub fn freeze(&mut self, freshness: Freshness, publish: Publish) {
+        if self.is_serving {
+            let snapshot = self.read_snapshot();
+            let publish = Box::new(move |position| publish(PositionedSnapshot { position, ..snapshot }));
+            self.captures.push(Capture { freshness, publish });
+        } else if freshness == Freshness::Local {
+            publish(self.read_snapshot());
+        }
+    }
+
+    /// Like [`Partition::freeze`], for the next slice of a history table scan on the leader.
+    pub fn freeze_slice(&mut self, cursor: &SliceCursor, publish: PublishSlice) {
+        if self.is_serving {
+            let slice = self.store.freeze_slice(cursor);
+            let publish = Box::new(move |_| publish(slice));
+            self.captures.push(Capture { freshness: Freshness::Local, publish });
+        }
+    }
+
+    /// Makes all replicas compare digests of the current rows. Does nothing on a follower.
+    pub fn request_digest(&mut self) {
+        if let Some(publish) = self.digest_publisher.clone().filter(|_| self.is_serving) {
+            self.record_transaction();
+            self.needs_digest = true;
+            self.freeze(Freshness::Local, publish);
+        }
+    }
+}

@@ -1,0 +1,464 @@
+//! The queue that decides which work may run, in two stages.
+//!
+//! 1. *Ordering.* Each partition has a FIFO *lane* of exclusive entries. A keyed entry waits for the earlier
+//!    entries in its partitions' lanes, and for those that share a key with it. It does not join the lanes,
+//!    so a keyed entry that is held up delays only its keys.
+//! 2. *Locking.* An entry without predecessors is *ready*. It takes all its partition locks at once, so there
+//!    are no deadlocks.
+//!
+//! An entry keeps its position until it is removed. It can therefore release its locks to wait for the disk,
+//! or restart with more partitions, without being overtaken by its successors.
+
+use rustc_hash::FxHashMap;
+use std::collections::VecDeque;
+use tollgate_procedures::{Footprint, PartitionSet};
+
+pub(crate) type EntryId = usize;
+
+/// Maximum number of ready keyed entries that a search examines.
+const SEARCH_WINDOW: usize = 64;
+
+/// Number of ready keyed entries from which those with the same home partition run together.
+const GROUPING_BACKLOG_MIN: usize = 32;
+/// Maximum number of entries that are examined for such a group.
+const GROUPING_WINDOW: usize = 512;
+
+/// Ticks after which a running entry is treated as long. It exceeds the time after which the watchdog
+/// preempts a call, so it affects only calls that cannot be interrupted.
+const STUCK_TICKS: u64 = 30;
+
+#[derive(Default)]
+pub(crate) struct Entry<T> {
+    pub work: T,
+    /// The partitions that the entry needs in order to run.
+    pub locks: PartitionSet,
+    /// Whether the entry is expected to hold its locks for a long time.
+    pub is_long: bool,
+    /// The lanes that the entry is in, and its keys.
+    order: Footprint,
+    /// The number of lanes and keys in which it has a predecessor.
+    blockers: usize,
+    /// The next entry for each of its keys.
+    successors: Vec<EntryId>,
+    /// The sequence number that the entry received when it became ready.
+    ticket: u64,
+    /// The partition in which a keyed entry does most of its work.
+    home: Option<u16>,
+    is_keyed: bool,
+    has_started: bool,
+}
+
+/// The fields of a ready keyed entry that searches need, stored contiguously.
+#[derive(Clone, Copy)]
+struct Candidate {
+    id: EntryId,
+    locks: PartitionSet,
+    home: Option<u16>,
+}
+
+/// An exclusive entry's position in one lane.
+struct Turn {
+    id: EntryId,
+    is_multi_partition: bool,
+    /// The keyed entries that wait for it.
+    followers: Vec<EntryId>,
+}
+
+#[derive(Default)]
+pub(crate) struct Queue<T> {
+    entries: Vec<Entry<T>>,
+    free: Vec<EntryId>,
+    lanes: Vec<VecDeque<Turn>>,
+    last_with_key: FxHashMap<u64, EntryId>,
+    /// Ready entries that get their locks in FIFO order.
+    ready: VecDeque<EntryId>,
+    /// Ready keyed entries that have not started yet.
+    keyed: VecDeque<Candidate>,
+    /// Entries that were moved out of `keyed` because they need a stalled partition.
+    set_aside: Vec<Candidate>,
+    /// Maximum number of partitions that a group of keyed entries locks.
+    pub group_locks_max: usize,
+    last_ticket: u64,
+    locked: PartitionSet,
+    /// The partitions that long or stuck entries hold.
+    long: PartitionSet,
+    /// The partitions that have been locked since the last tick.
+    locked_at_tick: PartitionSet,
+    /// The partitions that long entries hold, or that have been locked for a whole tick.
+    stalled: PartitionSet,
+    /// The partitions that have been locked since the last multiple of `STUCK_TICKS`.
+    locked_at_check: PartitionSet,
+    ticks: u64,
+}
+
+impl<T: Default> Queue<T> {
+    pub(crate) fn new(partitions: u16) -> Queue<T> {
+        Queue { lanes: (0..partitions).map(|_| VecDeque::new()).collect(), ..Queue::default() }
+    }
+
+    #[inline]
+    pub(crate) fn entry(&mut self, id: EntryId) -> &mut Entry<T> {
+        &mut self.entries[id]
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.len() == self.free.len()
+    }
+
+    pub(crate) fn long_partitions(&self) -> PartitionSet {
+        self.long
+    }
+
+    /// Allocates an entry. It keeps the `work` of a removed entry, so that buffers can be reused.
+    fn allocate(&mut self, locks: PartitionSet) -> EntryId {
+        let id = self.free.pop().unwrap_or_else(|| {
+            self.entries.push(Entry::default());
+            self.entries.len() - 1
+        });
+        let entry = &mut self.entries[id];
+        (entry.locks, entry.blockers, entry.is_keyed, entry.has_started) = (locks, 1, false, false);
+        id
+    }
+
+    /// Adds an entry that waits only for its locks.
+    pub(crate) fn push_unordered(&mut self, partitions: PartitionSet) -> EntryId {
+        let id = self.allocate(partitions);
+        self.unblock(id);
+        id
+    }
+
+    pub(crate) fn push_exclusive(&mut self, partitions: PartitionSet) -> EntryId {
+        let id = self.allocate(partitions);
+        self.entries[id].order.partitions = partitions;
+        for partition in partitions.iter() {
+            let lane = &mut self.lanes[usize::from(partition)];
+            self.entries[id].blockers += usize::from(!lane.is_empty());
+            lane.push_back(Turn { id, is_multi_partition: partitions.len() > 1, followers: Vec::new() });
+        }
+        self.unblock(id);
+        id
+    }
+
+    pub(crate) fn push_keyed(&mut self, footprint: Footprint, home: Option<u16>) -> EntryId {
+        let id = self.allocate(footprint.partitions);
+        self.entries[id].home = home;
+        for partition in footprint.partitions.iter() {
+            if let Some(last) = self.lanes[usize::from(partition)].back_mut() {
+                last.followers.push(id);
+                self.entries[id].blockers += 1;
+            }
+        }
+        for key in &footprint.keys {
+            if let Some(previous) = self.last_with_key.insert(*key, id).filter(|previous| *previous != id) {
+                self.entries[previous].successors.push(id);
+                self.entries[id].blockers += 1;
+            }
+        }
+        (self.entries[id].order.keys, self.entries[id].is_keyed) = (footprint.keys, true);
+        self.unblock(id);
+        id
+    }
+
+    /// Returns the exclusive entry for exactly these partitions to which more work can be appended, if any.
+    pub(crate) fn tail(&self, partitions: PartitionSet) -> Option<EntryId> {
+        let mut tails = partitions.iter().map(|it| self.lanes[usize::from(it)].back().map(|turn| turn.id));
+        let id = tails.next()??;
+        let entry = &self.entries[id];
+        (!entry.has_started && entry.locks == partitions && tails.all(|tail| tail == Some(id))).then_some(id)
+    }
+
+    fn unblock(&mut self, id: EntryId) {
+        let entry = &mut self.entries[id];
+        entry.blockers -= 1;
+        self.last_ticket += 1;
+        entry.ticket = self.last_ticket;
+        match (entry.blockers, entry.is_keyed) {
+            (0, true) => self.keyed.push_back(Candidate { id, locks: entry.locks, home: entry.home }),
+            (0, false) => self.ready.push_back(id),
+            _ => {}
+        }
+    }
+
+    fn end_turn(&mut self, lane: usize) {
+        let turn = self.lanes[lane].pop_front().expect("the lane is not empty");
+        let next = self.lanes[lane].front().map(|next| next.id);
+        turn.followers.into_iter().chain(next).for_each(|id| self.unblock(id));
+    }
+
+    /// Lets other work overtake the exclusive multi-partition entries that wait for a long entry. Otherwise,
+    /// one long call would stop all partitions.
+    fn bypass_long_waits(&mut self) {
+        for partition in PartitionSet::all(self.lanes.len() as u16).difference(self.long).iter() {
+            let lane = usize::from(partition);
+            while let Some(&Turn { id, is_multi_partition: true, .. }) = self.lanes[lane].front()
+                && self.entries[id].locks.intersects(self.long)
+            {
+                let lanes = &mut self.entries[id].order.partitions;
+                *lanes = lanes.difference(PartitionSet::one(partition));
+                self.end_turn(lane);
+            }
+        }
+    }
+
+    /// Returns the oldest acceptable entry that can take its locks now.
+    ///
+    /// To prevent starvation, a waiting entry reserves its partitions against later ones. If it waits for a
+    /// stalled partition, the reservation applies only to long entries. Among new keyed entries, only the
+    /// oldest reserves.
+    pub(crate) fn find(&mut self, accept: impl Fn(&Entry<T>) -> bool) -> Option<EntryId> {
+        if !self.long.is_empty() {
+            self.bypass_long_waits();
+        }
+        let (mut taken, mut taken_for_long) = (self.locked, PartitionSet::EMPTY);
+        let (mut ready, mut index) = (self.ready.iter().copied().peekable(), 0);
+        loop {
+            let keyed = self.keyed.get(index).filter(|_| index < SEARCH_WINDOW);
+            let is_busy = |it: &Candidate| it.locks.intersects(taken) && !it.locks.intersects(self.stalled);
+            if index > 0 && keyed.is_some_and(is_busy) {
+                index += 1;
+                continue;
+            }
+            let keyed = keyed.map(|it| it.id);
+            let keyed_ticket = keyed.map_or(u64::MAX, |id| self.entries[id].ticket);
+            let id = ready.next_if(|id| self.entries[*id].ticket < keyed_ticket).or(keyed)?;
+            let (entry, is_keyed) = (&self.entries[id], keyed == Some(id));
+            let is_stalled = entry.locks.intersects(self.stalled);
+            if is_stalled && is_keyed {
+                self.set_aside.extend(self.keyed.remove(index));
+            } else if is_stalled || entry.is_long && entry.locks.intersects(taken_for_long) {
+                taken_for_long = taken_for_long.union(entry.locks);
+            } else if !entry.locks.intersects(taken) && accept(entry) {
+                return Some(id);
+            } else {
+                if !is_keyed || index == 0 {
+                    taken = taken.union(entry.locks);
+                }
+                index += usize::from(is_keyed);
+            }
+        }
+    }
+
+    /// Takes the locks of the entry that [`Queue::find`] returned, and appends it to `started`. A keyed entry
+    /// brings along other keyed entries that need no further locks, and its group.
+    pub(crate) fn start(&mut self, id: EntryId, started: &mut Vec<EntryId>) {
+        let entry = &mut self.entries[id];
+        let (locks, is_new) = (entry.locks, !std::mem::replace(&mut entry.has_started, true));
+        self.locked = self.locked.union(locks);
+        if entry.is_long {
+            (self.long, self.stalled) = (self.long.union(locks), self.stalled.union(locks));
+        }
+        if !(entry.is_keyed && is_new) {
+            let index = self.ready.iter().position(|ready| *ready == id).expect("the entry is ready");
+            return started.extend(self.ready.remove(index));
+        }
+        let (home, mut index) = (entry.home, 0);
+        for _ in 0..self.keyed.len().min(SEARCH_WINDOW) {
+            match self.keyed[index].locks.is_subset(locks) {
+                true => started.push(self.start_keyed(index)),
+                false => index += 1,
+            }
+        }
+        if home.is_some() && self.keyed.len() >= GROUPING_BACKLOG_MIN && locks.len() < self.group_locks_max {
+            self.start_group(home, locks, started);
+        }
+    }
+
+    fn start_keyed(&mut self, index: usize) -> EntryId {
+        let id = self.keyed.remove(index).expect("the index is in range").id;
+        self.entries[id].has_started = true;
+        id
+    }
+
+    /// Starts further entries with the same home. They could not run in parallel anyway, and running them
+    /// consecutively keeps that partition's tables in the CPU cache.
+    fn start_group(&mut self, home: Option<u16>, mut held: PartitionSet, started: &mut Vec<EntryId>) {
+        let oldest = &self.entries[self.keyed[0].id];
+        let older = self.ready.iter().map(|id| &self.entries[*id]).filter(|it| it.ticket < oldest.ticket);
+        let reserved = older.fold(oldest.locks, |reserved, entry| reserved.union(entry.locks));
+        let (taken, mut index) = (self.locked.union(reserved).difference(held), 0);
+        for _ in 0..self.keyed.len().min(GROUPING_WINDOW) {
+            let next = &self.keyed[index];
+            if next.home == home
+                && !next.locks.intersects(taken)
+                && held.union(next.locks).len() <= self.group_locks_max
+                && started.len() < SEARCH_WINDOW
+            {
+                held = held.union(next.locks);
+                started.push(self.start_keyed(index));
+            } else {
+                index += 1;
+            }
+        }
+        self.locked = self.locked.union(held);
+    }
+
+    pub(crate) fn unlock(&mut self, partitions: PartitionSet) {
+        if self.stalled.intersects(partitions) {
+            self.set_aside.drain(..).rev().for_each(|it| self.keyed.push_front(it));
+        }
+        let Queue { locked, long, locked_at_tick, stalled, locked_at_check, .. } = self;
+        for set in [locked, long, locked_at_tick, stalled, locked_at_check] {
+            *set = set.difference(partitions);
+        }
+    }
+
+    /// Makes a started entry wait for its locks again.
+    pub(crate) fn resume(&mut self, id: EntryId) {
+        // Multi-partition entries that have left their lanes rely on this list for their mutual order.
+        let entry = &self.entries[id];
+        match !entry.is_keyed && entry.locks.len() > 1 {
+            true => self.ready.push_front(id),
+            false => self.ready.push_back(id),
+        }
+    }
+
+    /// Removes a started entry and unblocks its successors.
+    pub(crate) fn remove(&mut self, id: EntryId) {
+        let Footprint { partitions, keys } = std::mem::take(&mut self.entries[id].order);
+        partitions.iter().for_each(|lane| self.end_turn(lane.into()));
+        for key in keys {
+            if self.last_with_key.get(&key) == Some(&id) {
+                self.last_with_key.remove(&key);
+            }
+        }
+        while let Some(successor) = self.entries[id].successors.pop() {
+            self.unblock(successor);
+        }
+        self.entries[id].is_long = false;
+        self.free.push(id);
+    }
+
+    pub(crate) fn tick(&mut self) {
+        self.stalled = self.stalled.union(std::mem::replace(&mut self.locked_at_tick, self.locked));
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(STUCK_TICKS) {
+            self.long = self.long.union(std::mem::replace(&mut self.locked_at_check, self.locked));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rand::{Rng, SeedableRng, rngs::SmallRng};
+
+    const PARTITIONS: u16 = 8;
+
+    fn footprint(keys: impl IntoIterator<Item = u16>) -> Footprint {
+        let mut footprint = Footprint::default();
+        keys.into_iter().for_each(|key| footprint.add_in(key % PARTITIONS, key));
+        footprint
+    }
+
+    fn start(queue: &mut Queue<()>) -> Vec<EntryId> {
+        let mut started = Vec::new();
+        queue.find(|_| true).into_iter().for_each(|id| queue.start(id, &mut started));
+        started
+    }
+
+    /// Returns whether `b` must wait for the earlier entry `a`. An entry without keys is exclusive.
+    fn conflict(a: &Footprint, b: &Footprint) -> bool {
+        let shares_key = a.keys.iter().any(|key| b.keys.contains(key));
+        shares_key || a.partitions.intersects(b.partitions) && a.keys.is_empty()
+    }
+
+    #[test]
+    fn conflicting_entries_keep_their_order_across_restarts() {
+        for seed in 0..50 {
+            let (mut rng, mut queue) = (SmallRng::seed_from_u64(seed), Queue::<()>::new(PARTITIONS));
+            let mut unfinished: Vec<(EntryId, Footprint)> = Vec::new();
+            let (mut jobs, mut parked) = (Vec::<(PartitionSet, Vec<EntryId>)>::new(), Vec::new());
+            for step in 0..6000 {
+                match rng.random_range(0..7) {
+                    0 if step < 2000 => {
+                        let mut new = footprint((0..=step % 3).map(|_| rng.random_range(0..40)));
+                        if rng.random_ratio(1, 6) {
+                            new.keys.clear();
+                            unfinished.push((queue.push_exclusive(new.partitions), new));
+                        } else {
+                            unfinished.push((queue.push_keyed(new.clone(), None), new));
+                        }
+                    }
+                    1 => parked.drain(..).for_each(|id| queue.resume(id)),
+                    2 => {
+                        // Stuck entries relax the order, so do not let any get that old.
+                        queue.ticks = 0;
+                        queue.tick();
+                    }
+                    3 | 4 if !jobs.is_empty() => {
+                        let (held, ids) = jobs.swap_remove(rng.random_range(0..jobs.len()));
+                        queue.unlock(held);
+                        for id in ids {
+                            if rng.random_ratio(1, 4) {
+                                queue.entry(id).locks.insert(rng.random_range(0..PARTITIONS));
+                                parked.push(id);
+                            } else {
+                                queue.remove(id);
+                                unfinished.retain(|(other, _)| *other != id);
+                            }
+                        }
+                    }
+                    _ => {
+                        let ids = start(&mut queue);
+                        let held = ids.iter().flat_map(|id| queue.entries[*id].locks.iter()).collect();
+                        assert!(jobs.iter().all(|(other, _)| !other.intersects(held)), "seed {seed}");
+                        for id in &ids {
+                            let at = unfinished.iter().position(|(other, _)| other == id).unwrap();
+                            assert!(!unfinished[..at].iter().any(|it| conflict(&it.1, &unfinished[at].1)));
+                        }
+                        jobs.extend((!ids.is_empty()).then_some((held, ids)));
+                    }
+                }
+            }
+            assert!(queue.is_empty() && queue.last_with_key.is_empty(), "seed {seed} left entries behind");
+        }
+    }
+
+    #[test]
+    fn group_takes_only_free_partitions_up_to_its_limit() {
+        let mut queue = Queue { group_locks_max: 3, ..Queue::new(PARTITIONS) };
+        let busy = queue.push_unordered(PartitionSet::one(2));
+        assert_eq!(start(&mut queue), [busy]);
+        let ids = [1, 2, 3, 4].map(|key| queue.push_keyed(footprint([key * PARTITIONS, key]), Some(0)));
+        (1..50).for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS + 3]), Some(3)));
+        assert_eq!(start(&mut queue), [ids[0], ids[2]]);
+        assert!(start(&mut queue).is_empty());
+    }
+
+    #[test]
+    fn parked_entry_blocks_only_its_keys() {
+        let mut queue = Queue::new(PARTITIONS);
+        let parked = queue.push_keyed(footprint([1]), None);
+        assert_eq!(start(&mut queue), [parked]);
+        queue.unlock(PartitionSet::one(1));
+        let [_, other_key] = [1, 1 + PARTITIONS].map(|key| queue.push_keyed(footprint([key]), None));
+        assert_eq!(start(&mut queue), [other_key]);
+    }
+
+    #[test]
+    fn backlog_behind_long_entry_does_not_block_other_partitions() {
+        let mut queue = Queue::new(PARTITIONS);
+        let long = queue.push_unordered(PartitionSet::one(0));
+        queue.entry(long).is_long = true;
+        assert_eq!(start(&mut queue), [long]);
+        (0..500)
+            .for_each(|key| _ = queue.push_keyed(footprint([key * PARTITIONS, key * PARTITIONS + 3]), None));
+        queue.push_exclusive(PartitionSet::all(PARTITIONS));
+        let other = queue.push_keyed(footprint([1, 2]), None);
+        assert_eq!(start(&mut queue), [other]);
+        let exclusive = queue.push_exclusive(PartitionSet::one(3));
+        assert_eq!(start(&mut queue), [exclusive]);
+    }
+
+    #[test]
+    fn exclusive_entries_do_not_starve_keyed_entry() {
+        let mut queue = Queue::new(PARTITIONS);
+        let first = queue.push_unordered(PartitionSet::one(0));
+        assert_eq!(start(&mut queue), [first]);
+        let keyed = queue.push_keyed(footprint([0, 1]), None);
+        queue.push_exclusive(PartitionSet::one(1));
+        assert!(start(&mut queue).is_empty());
+        queue.unlock(PartitionSet::one(0));
+        assert_eq!(start(&mut queue), [keyed]);
+    }
+}
