@@ -96,8 +96,10 @@ pub struct Config {
     pub partitions: u16,
     /// Number of executor threads. 0 selects three quarters of the CPU cores, rounded up.
     pub executors: usize,
-    /// Whether to pin the network thread to the first core. That core is then shared with the first executor,
-    /// while the log thread and the other executors avoid it.
+    /// Number of network threads. 0 derives it from the number of executors.
+    pub network_threads: usize,
+    /// Whether to pin the first network thread to the first core. That core is then shared with the first
+    /// executor, while the log thread and the other network threads and executors avoid it.
     pub net_core: bool,
     pub durability: Durability,
     #[serde(deserialize_with = "units::milliseconds")]
@@ -217,6 +219,9 @@ pub struct SnapshotConfig {
     /// quarter of this rate.
     #[serde(deserialize_with = "units::bytes")]
     pub bytes_per_second: u64,
+    /// Size per partition below which a tiered table stays in memory and in the snapshot file.
+    #[serde(deserialize_with = "units::bytes")]
+    pub inline_bytes: u64,
 }
 
 /// Memory allocation settings.
@@ -254,6 +259,7 @@ impl Default for Config {
             token_key_file: PathBuf::new(),
             partitions: 4,
             executors: 0,
+            network_threads: 0,
             net_core: false,
             durability: Durability::Sync,
             sync_interval_ms: 200,
@@ -326,7 +332,7 @@ impl Default for SessionConfig {
 
 impl Default for SnapshotConfig {
     fn default() -> SnapshotConfig {
-        SnapshotConfig { log_bytes: 2 << 30, bytes_per_second: 200 << 20 }
+        SnapshotConfig { log_bytes: 2 << 30, bytes_per_second: 200 << 20, inline_bytes: 64 << 10 }
     }
 }
 
@@ -344,6 +350,8 @@ impl Config {
     fn check(&self) -> anyhow::Result<()> {
         let Config { partitions, log, .. } = self;
         anyhow::ensure!((1..=256).contains(partitions), "partitions must be from 1 to 256, not {partitions}");
+        let threads = self.network_threads;
+        anyhow::ensure!(threads <= 256, "network_threads must be from 0 to 256, not {threads}");
         anyhow::ensure!(!self.data_dir.as_os_str().is_empty(), "data_dir is empty; specify a directory");
         anyhow::ensure!(self.limits.connections > 0, "limits.connections must be at least 1");
         for name in &self.listen.names {
@@ -399,6 +407,23 @@ impl Config {
             self.export.iter().flat_map(|export| export.streams.iter().map(export_retention(export)));
         let stream_rows = if self.limits.stream_rows == 0 { u64::MAX } else { self.limits.stream_rows };
         Retention { stream_rows, sessions_us, exports: exports.collect() }
+    }
+
+    /// Returns the number of network threads to start.
+    pub fn network_thread_count(&self) -> usize {
+        match (self.network_threads, self.executor_count()) {
+            // On a small machine, a second thread would only compete with the executors and the log thread.
+            (0, ..=2) => 1,
+            (0, executors @ 3..=4) => executors,
+            (0, executors) => (executors / 2).clamp(4, 16),
+            (requested, _) => requested,
+        }
+    }
+
+    /// Returns the number of file descriptors to reserve for each of the four client ports, beyond
+    /// `limits.connections`. The runtime of each additional network thread uses four.
+    pub fn extra_files_per_port(&self) -> usize {
+        limits::EXTRA_CONNECTIONS + self.network_thread_count() - 1
     }
 
     /// Returns the number of executor threads to start, at most one per partition.

@@ -21,8 +21,7 @@ pub const READ_BYTES: usize = 64 << 10;
 /// over. For a short backlog, running the calls in place is cheaper than handing them to another core.
 pub const FULL_READS_MAX: u32 = 2;
 
-/// Number of queued calls at which an executor thread is woken. Below this number, the submitting thread runs
-/// the calls itself.
+/// Number of waiting calls per running job at which another executor thread is woken.
 pub const EXECUTOR_WAKE_CALLS: usize = 24;
 
 /// Maximum in-flight calls per connection. At the limit, the server stops reading the socket to apply
@@ -69,19 +68,14 @@ pub const NOTICE_EVERY_MS: u64 = 10_000;
 /// Maximum rows in a batch call. Each row is executed as a separate call.
 pub const BATCH_CALLS_MAX: usize = 16 << 10;
 
-/// Maximum batches queued per executor. A batch is at most [`READ_BYTES`] unless a single request is larger.
+/// Maximum batches in the executors' mailbox. A batch is at most [`READ_BYTES`] unless a request is larger.
 pub const EXECUTOR_BATCHES_MAX: usize = 256;
 
-/// Maximum inputs that an executor processes before it sends its blocks to the log. A block is one
-/// partition's batch of transaction effects. This limit bounds the batching delay.
-pub const INPUTS_PER_LOOP_MAX: usize = 64;
+/// Time for which a busy leader lets further jobs join a round before it sends the round to the log.
+pub const BATCHING_DELAY_US: u64 = 300;
 
-/// Number of calls after which an executor finishes the current batch and emits blocks. This also bounds the
-/// batching delay.
-pub const CALLS_PER_LOOP_MAX: usize = 768;
-
-/// Maximum log notifications that an executor handles before it returns to its inputs.
-pub const NOTIFICATIONS_PER_LOOP_MAX: usize = 16;
+/// Number of threads that read rows from disk for parked calls.
+pub const READ_AHEAD_THREADS: usize = 4;
 
 /// Maximum size of unapplied entries at which a follower counts as caught up. A follower that is still
 /// catching up stops reading from the leader above this size.
@@ -130,10 +124,10 @@ pub const RESUBMITTED_RUNTIME_MAX_MS: u64 = 1_000;
 /// Maximum frames queued per peer connection. Further frames are dropped, and Raft retransmits them.
 pub const PEER_FRAMES_WAITING_MAX: usize = 1024;
 
-/// Maximum uncommitted rounds per executor. A round is one log entry of transaction effects. All pending
+/// Maximum uncommitted rounds per node. A round is one log entry of transaction effects. All pending
 /// rounds are made durable by the next WAL sync. At the limit, new calls miss that sync and wait for the one
 /// after it.
-pub const ROUNDS_IN_FLIGHT_MAX: usize = 12;
+pub const ROUNDS_IN_FLIGHT_MAX: usize = 24;
 
 /// Maximum size of a Kafka request, including a producer's batches for all partitions.
 pub const KAFKA_FRAME_BYTES_MAX: usize = 32 << 20;
@@ -183,12 +177,6 @@ pub const SHORT_CALL_MAX_MS: u64 = 10;
 
 /// Runtime up to which a separately executed procedure is reclassified as short.
 pub const SHORT_PROCEDURE_MAX_MS: u64 = 2;
-
-/// While a multi-partition operation's wait time is in this range, no long single-partition call may start,
-/// so that such calls cannot starve the operation. If the wait exceeds the range, the likely cause is a call
-/// that cannot be canceled. Long calls are then allowed again, so that the stuck call does not stall the
-/// other partitions.
-pub const LONG_CALLS_HELD_MS: std::ops::Range<u64> = 250..20_000;
 
 /// Interval of an executor's background work, such as row expiry.
 pub const EXECUTOR_TICK_MS: u64 = 50;

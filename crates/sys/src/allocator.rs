@@ -42,6 +42,12 @@ pub(crate) struct HeapBytes {
 
 pub(crate) static HEAP: HeapBytes = HeapBytes { live: AtomicUsize::new(0), peak: AtomicUsize::new(0) };
 
+/// Returns the estimated size of the live heap, or 0 if [`Allocator`] is not the global allocator.
+#[inline]
+pub fn live_bytes() -> u64 {
+    HEAP.live.load(Ordering::Relaxed) as u64
+}
+
 #[inline]
 fn sampled_bytes(start: *mut u8, bytes: usize) -> Option<usize> {
     let reach = (start.addr() % SAMPLE_BYTES).wrapping_add(bytes);
@@ -119,6 +125,17 @@ pub fn retain_freed_memory() {
         if libmimalloc_sys::mi_option_get(PURGE_DELAY) == DEFAULT_MS {
             libmimalloc_sys::mi_option_set(PURGE_DELAY, RETAIN_MS);
         }
+    }
+}
+
+/// Disables transparent huge pages for the process if its memory limit is small. They make each thread's
+/// partly used allocator pages fully resident, which can add more than 100 MiB that no flush frees.
+pub fn adapt_to_limit(limit_bytes: u64) {
+    const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 2 << 30;
+    if limit_bytes < HUGE_PAGES_LIMIT_BYTES_MIN {
+        let (disable, unused): (c_long, c_long) = (1, 0);
+        // SAFETY: this option takes only integers. If the call fails, huge pages stay enabled.
+        unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, unused, unused, unused) };
     }
 }
 

@@ -6,9 +6,9 @@
 
 use crate::ports::log_throttle::ThrottledLog;
 use crate::runtime::{
-    executor::Input,
+    backpressure::Backpressure,
     executors::{ExecutorStopped, Executors},
-    mailbox::RunOn,
+    mailbox::{Input, RunOn},
 };
 use parking_lot::RwLock;
 use std::sync::{
@@ -17,7 +17,10 @@ use std::sync::{
 };
 use tokio::sync::Semaphore;
 use tollgate_config::limits;
-use tollgate_engine::call::{Batch, Call, PartitionId, Target};
+use tollgate_engine::{
+    call::{Batch, PartitionId, Target},
+    submission::Submission,
+};
 use tollgate_procedures::{
     Kind, Procedure,
     parameter::{ParameterError, partition_of},
@@ -71,6 +74,7 @@ pub struct CallRouter {
     registry: Arc<SharedRegistry>,
     ring: Arc<Ring>,
     executors: Executors,
+    pub backpressure: Arc<Backpressure>,
     /// The reason writes are currently rejected, if any.
     writes_refused: RwLock<Option<String>>,
     refusing: AtomicBool,
@@ -93,6 +97,7 @@ impl CallRouter {
             registry,
             ring,
             executors,
+            backpressure: Arc::default(),
             writes_refused: RwLock::new(None),
             refusing: AtomicBool::new(false),
             paused: AtomicBool::new(false),
@@ -316,32 +321,16 @@ impl CallRouter {
             .map_err(|reason| ParameterError::value(&key.name, position, reason))
     }
 
-    /// Returns the index of the executor for `call`. Executor 0 coordinates multi-partition transactions.
-    pub fn executor_of(&self, call: &Call) -> usize {
-        match call.target {
-            Target::Partition(partition) => self.executors.owner_of(partition),
-            Target::All => 0,
+    /// Submits a batch to the executors. Waits while their queue is full, which applies backpressure to the
+    /// client's socket.
+    pub async fn submit(&self, mut batch: Batch, run_on: RunOn) -> Result<(), AdmissionError> {
+        if self.backpressure.is_active()
+            && batch.calls.iter().any(|call| !self.registry.get().get(call.procedure).procedure.read_only)
+        {
+            Box::pin(self.backpressure.admit_write()).await;
         }
-    }
-
-    /// Returns the number of executors.
-    pub fn executors(&self) -> usize {
-        self.executors.count()
-    }
-
-    /// Submits a batch to an executor. Waits while the executor's queue is full, which applies backpressure
-    /// to the client's socket.
-    pub async fn submit(
-        &self,
-        executor: usize,
-        mut batch: Batch,
-        run_on: RunOn,
-    ) -> Result<(), AdmissionError> {
-        let permit = self.executors.mailboxes()[executor]
-            .permits
-            .acquire()
-            .await
-            .map_err(|_| AdmissionError::Stopping)?;
+        let permit =
+            self.executors.mailbox().permits.acquire().await.map_err(|_| AdmissionError::Stopping)?;
         if let Some(request) = super::forwarded::current() {
             request.intercept(self, &mut batch);
             if batch.calls.is_empty() {
@@ -349,7 +338,9 @@ impl CallRouter {
             }
         }
         permit.forget();
-        Ok(self.executors.put(executor, Input::Calls(batch), run_on)?)
+        let mut calls = Submission::new(batch, &self.registry.get(), &self.ring, self.executors.is_tiered());
+        calls.needs_executor |= run_on != RunOn::NetThread;
+        Ok(self.executors.put(Input::Calls(calls), run_on)?)
     }
 }
 

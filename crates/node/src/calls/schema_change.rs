@@ -9,6 +9,7 @@ use super::{
     system::SystemCalls,
 };
 use crate::runtime::{
+    disk_tier,
     executors::{Executors, READ_SNAPSHOT_TIMEOUT},
     mailbox::RunOn,
     replication::Replication,
@@ -476,6 +477,8 @@ impl Planner {
             .iter()
             .try_for_each(|dependent| dependent.check(&next))
             .map_err(SchemaRejection::User)?;
+        disk_tier::check_schema_change(&self.executors, &self.board, next.catalog())
+            .map_err(|error| SchemaRejection::User(error.to_string()))?;
         let is_prepared = change.begin_preparation(self.partitions);
         if is_prepared || next.catalog().tables.len() > self.registry.catalog().tables.len() {
             require_space(&self.router)?;
@@ -535,7 +538,9 @@ impl Planner {
         let view = view.map_err(|error| {
             CallError::Failed(Failure::new(FailureKind::Unavailable, format!("{error}; please try again")))
         })?;
-        change.prepare(partition, view.rows, pause).map_err(SchemaRejection::User)
+        tollgate_storage::tier::DiskError::catch(|| change.prepare(partition, view.rows, pause))
+            .map_err(|error| CallError::Failed(Failure::new(FailureKind::Unavailable, error.to_string())))?
+            .map_err(SchemaRejection::User)
     }
 }
 

@@ -83,7 +83,6 @@ impl SingleCall<'_> {
             parameters,
             idempotency_key: identity,
         };
-        let executor = router.executor_of(&call);
         let (sender, reply) = oneshot::channel();
         let sink = Sink {
             sender: Mutex::new(Some(sender)),
@@ -98,7 +97,7 @@ impl SingleCall<'_> {
             calls: vec![call],
             shortage: router.shortage(),
         };
-        router.submit(executor, batch, RunOn::NetThread).await?;
+        router.submit(batch, RunOn::NetThread).await?;
         Ok(Pending(reply))
     }
 }

@@ -1,25 +1,50 @@
 //! Reads committed stream rows without a transaction. The reader receives a slice that shares the partition's
 //! memory, and can process it on any thread for as long as it needs.
 
-pub use crate::runtime::stream_slice::SliceRange;
-
 use super::router::AdmissionError;
-use crate::runtime::{executor::Input, executors::Executors, mailbox::RunOn, stream_slice::SliceRequest};
+use crate::runtime::{
+    executors::Executors,
+    mailbox::{Input, RunOn},
+};
 use tokio::sync::oneshot;
-use tollgate_engine::call::PartitionId;
+use tollgate_engine::{call::PartitionId, engine::Visit};
+use tollgate_schema::catalog::TableId;
 use tollgate_storage::StreamSlice;
+
+/// A requested range of stream rows.
+#[derive(Clone, Copy, Debug)]
+pub struct SliceRange {
+    pub stream: TableId,
+    pub partition: PartitionId,
+    /// The first offset. If that row has been deleted, reading starts at the oldest retained row.
+    pub from: u64,
+    /// The approximate size limit. At least one row is returned.
+    pub bytes: usize,
+}
 
 /// An in-flight stream read.
 pub struct Pending {
     partition: PartitionId,
+    /// Receives `None` if this node does not lead the partition or the stream was dropped.
     slice: oneshot::Receiver<Option<StreamSlice>>,
 }
 
 /// Requests a range of rows. `run_on` selects the thread that fetches them from the partition.
 pub fn start(executors: &Executors, range: SliceRange, run_on: RunOn) -> Result<Pending, AdmissionError> {
     let (reply, slice) = oneshot::channel();
-    let partition = range.partition;
-    executors.put(executors.owner_of(partition), Input::Slice(SliceRequest { range, reply }), run_on)?;
+    let SliceRange { stream, partition, from, bytes } = range;
+    if partition >= executors.partitions() {
+        return Err(AdmissionError::NoLeader(partition));
+    }
+    let read = Visit::once(partition, move |it| {
+        let is_readable = it.is_serving() && it.store().catalog().table(stream).is_stream();
+        let end = it.high_watermarks().filter(|_| is_readable).map(|ends| ends.end(stream, partition));
+        // The reader may have been canceled.
+        let _ = reply.send(end.map(|end| it.store().stream_slice(stream, from, end, bytes)));
+    });
+    // This reads only committed rows, so it need not wait for queued calls.
+    let visit = Visit { is_ordered: false, needs_executor: false, weight: 0, ..read };
+    executors.put(Input::Visit(visit), run_on)?;
     Ok(Pending { partition, slice })
 }
 

@@ -1,5 +1,5 @@
 //! Calls system procedures on behalf of server components. Any number of calls can be submitted together.
-//! They are batched per executor, and the results are returned once all have completed. Calls and results are
+//! They form one batch, and the results are returned once all have completed. Calls and results are
 //! always typed values; see [`system_call`].
 //!
 //! [`system_call`]: mod@tollgate_procedures::system_call
@@ -32,8 +32,7 @@ use tollgate_sys::clock;
 pub struct SystemCalls<'a> {
     router: &'a CallRouter,
     bytes: Vec<u8>,
-    by_executor: Vec<Vec<Call>>,
-    count: usize,
+    calls: Vec<Call>,
     records: u32,
     essential: bool,
 }
@@ -43,8 +42,7 @@ pub struct CallHandle<A>(usize, PhantomData<fn() -> A>);
 
 impl<'a> SystemCalls<'a> {
     pub fn new(router: &'a CallRouter) -> SystemCalls<'a> {
-        let by_executor = (0..router.executors()).map(|_| Vec::new()).collect();
-        SystemCalls { router, bytes: Vec::new(), by_executor, count: 0, records: 0, essential: false }
+        SystemCalls { router, bytes: Vec::new(), calls: Vec::new(), records: 0, essential: false }
     }
 
     /// Creates a batch that runs even while writes are rejected. Use it for small writes that free space or
@@ -54,7 +52,7 @@ impl<'a> SystemCalls<'a> {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.calls.is_empty()
     }
 
     /// Returns the total number of records in the ingest batches.
@@ -65,7 +63,7 @@ impl<'a> SystemCalls<'a> {
     /// Chooses the thread that runs the batch. Large batches and multi-partition calls would block the
     /// network thread, which enforces client deadlines, for too long.
     pub fn thread_for_records(&self) -> RunOn {
-        let need_all = self.by_executor.iter().flatten().any(|call| call.target == Target::All);
+        let need_all = self.calls.iter().any(|call| call.target == Target::All);
         if need_all || self.records > limits::KAFKA_RECORDS_PER_YIELD {
             RunOn::Owner
         } else {
@@ -125,12 +123,11 @@ impl<'a> SystemCalls<'a> {
         payload_kind: PayloadKind,
         start: usize,
     ) -> CallHandle<A> {
-        let index = self.count;
-        self.count += 1;
+        let index = self.calls.len();
         let parameters = start as u32..self.bytes.len() as u32;
         let call =
             Call { handle: index as i64, procedure, target, payload_kind, parameters, idempotency_key: None };
-        self.by_executor[self.router.executor_of(&call)].push(call);
+        self.calls.push(call);
         CallHandle(index, PhantomData)
     }
 
@@ -142,32 +139,19 @@ impl<'a> SystemCalls<'a> {
             return Err(AdmissionError::Stopping);
         }
         let (sender, results) = oneshot::channel();
-        if self.count == 0 {
+        if self.calls.is_empty() {
             let _ = sender.send(CallResults(Vec::new()));
             return Ok(Pending { results, waited: Duration::ZERO });
         }
-        let empty_results = (0..self.count).map(|_| None).collect();
+        let empty_results = (0..self.calls.len()).map(|_| None).collect();
         let collected =
-            CollectedReplies { results: empty_results, remaining: self.count, sender: Some(sender) };
+            CollectedReplies { results: empty_results, remaining: self.calls.len(), sender: Some(sender) };
         let sink = Arc::new(ReplyCollector(Mutex::new(collected)));
         let received_us = clock::stopwatch_us();
         let before = clock::now();
         let bytes = Bytes::from(self.bytes);
-        // Check for a resource shortage only once, so that either all partitions accept their share of a
-        // Kafka batch or none does.
         let shortage = router.shortage().filter(|_| !self.essential);
-        for (executor, calls) in self.by_executor.into_iter().enumerate() {
-            if !calls.is_empty() {
-                let batch = Batch {
-                    sink: sink.clone(),
-                    received_us,
-                    bytes: bytes.clone(),
-                    calls,
-                    shortage: shortage.clone(),
-                };
-                router.submit(executor, batch, run_on).await?;
-            }
-        }
+        router.submit(Batch { sink, received_us, bytes, calls: self.calls, shortage }, run_on).await?;
         Ok(Pending { results, waited: before.elapsed() })
     }
 

@@ -2,7 +2,7 @@
 //! partition in turn. Every node takes a snapshot of the partition after that block and hashes it here, on a
 //! thread with lower priority than calls.
 
-use crate::runtime::{executor::Input, executors::Executors, replication::Replication, thread::spawn};
+use crate::runtime::{executors::Executors, replication::Replication, thread::spawn};
 use anyhow::Result;
 use crossbeam::channel::{RecvTimeoutError, bounded};
 use std::{sync::Arc, time::Duration};
@@ -26,7 +26,7 @@ pub fn start(replication: Replication, executors: Executors, interval: Duration)
                 }
                 // Followers and stopped executors ignore this request.
                 Err(RecvTimeoutError::Timeout) => {
-                    _ = executors.send(executors.owner_of(partition), Input::Compare { partition })
+                    _ = executors.visit(partition, |partition| partition.request_digest())
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             }

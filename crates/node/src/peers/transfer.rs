@@ -3,14 +3,17 @@
 //! Transfers run outside Raft, and are rate-limited and resumable. The sender offers a file, the receiver
 //! replies with the number of bytes it already has, and the rest follows in chunks. The snapshot thread
 //! verifies the file before it is used.
+//!
+//! If the snapshot lists data files, the receiver then requests each one that it lacks, by ID.
 
 use super::link::{self, Link};
-use crate::runtime::{snapshot_files::SnapshotDirectory, snapshot_thread::Request};
+use crate::runtime::{disk_tier, snapshot_files::SnapshotDirectory, snapshot_thread::Request};
 use anyhow::{Context, Result, ensure};
 use crossbeam::channel::Sender;
 use serde::{Deserialize, Serialize};
 use std::{
     io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -20,7 +23,11 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep_until, timeout},
 };
-use tollgate_cluster::{consensus::SnapshotOffer, disk::DiskFile, snapshot};
+use tollgate_cluster::{
+    consensus::SnapshotOffer,
+    disk::DiskFile,
+    snapshot::{self, DataFile},
+};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::clock;
 
@@ -56,14 +63,31 @@ impl Transfers {
         let open = move || -> Result<_> {
             let name = snapshots.newest_name(partition)?;
             let file = snapshots.disk.open(&snapshots.path.join(&name))?;
-            Ok((FileOffer { name, bytes: file.len()? }, file))
+            let data_files = snapshot::read_header(&*file)?.files;
+            let leases: Vec<_> = data_files.iter().map(|file| snapshots.tier.files.lease(file.id)).collect();
+            Ok((FileOffer { name, bytes: file.len()? }, file, data_files, leases))
         };
-        let (offer, file) = spawn_blocking(open).await??;
+        let (offer, file, data_files, _leases) = spawn_blocking(open).await??;
         link.send_json(&offer).await?;
         let from: u64 = timeout(RECEIVE_TIMEOUT, link.receive_json()).await??;
-        let started = clock::now();
-        for offset in (from..offer.bytes).step_by(CHUNK_BYTES as usize) {
-            let (file, bytes) = (file.clone(), CHUNK_BYTES.min(offer.bytes - offset) as usize);
+        self.send_range(file, from..offer.bytes, &mut link).await?;
+        // There is no timeout, because the receiver verifies the files that it has. TCP keepalive detects a
+        // dead peer.
+        while !data_files.is_empty()
+            && let Some(id) = link.receive_json::<Option<u64>>().await?
+        {
+            let wanted = data_files.iter().find(|file| file.id == id).context("unknown data file")?;
+            let files = self.snapshots.tier.files.clone();
+            let file = spawn_blocking(move || files.disk.open(&files.path(partition.into(), id))).await??;
+            self.send_range(file, 0..wanted.bytes, &mut link).await?;
+        }
+        Ok(())
+    }
+
+    async fn send_range(&self, file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Link) -> Result<()> {
+        let (started, Range { start: from, end }) = (clock::now(), range);
+        for offset in (from..end).step_by(CHUNK_BYTES as usize) {
+            let (file, bytes) = (file.clone(), CHUNK_BYTES.min(end - offset) as usize);
             let read = move || {
                 let mut message = Vec::new();
                 link::put_message(&mut message, |out| out.resize(out.len() + bytes, 0));
@@ -97,20 +121,77 @@ impl Transfers {
         // only from the same member.
         let name = format!("{name}.{}{PART_SUFFIX}", offer.member);
         let (snapshots, path) = (self.snapshots.clone(), self.snapshots.path.join(&name));
-        let (file, mut offset) =
+        let (file, offset) =
             spawn_blocking(move || open_part(&snapshots, &name, in_use.as_deref())).await??;
         tracing::info!(partition, bytes, from = offset, "fetching a snapshot");
         link.send_json(&offset).await?;
-        while offset < bytes {
-            let (file, chunk) =
-                (file.clone(), timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??);
-            let end = offset + chunk.len() as u64;
-            // A single large sync at the end would stall WAL writes.
-            spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;
-            offset = end;
+        receive_range(file.clone(), offset..bytes, &mut link).await?;
+        if let Err(error) = self.receive_data_files(partition, file, &mut link).await {
+            // The sender may have rewritten the snapshot with other files since an earlier attempt.
+            let disk = self.snapshots.disk.clone();
+            spawn_blocking(move || disk.remove(&path)).await??;
+            return Err(error);
         }
-        spawn_blocking(move || file.sync()).await??;
         Ok(Download { partition, path })
+    }
+
+    /// Downloads the data files of a snapshot, except for those of which this node has an intact copy.
+    async fn receive_data_files(
+        &self,
+        partition: PartitionId,
+        snapshot: Arc<dyn DiskFile>,
+        link: &mut Link,
+    ) -> Result<()> {
+        let listed = spawn_blocking(move || snapshot::read_header(&*snapshot)).await??.files;
+        if listed.is_empty() {
+            return Ok(());
+        }
+        let tier = &self.snapshots.tier;
+        tier.expect_files(partition, &listed);
+        let mut fetched = 0;
+        for &file in &listed {
+            fetched += usize::from(self.receive_data_file(partition, file, link).await?);
+        }
+        let files = tier.files.clone();
+        spawn_blocking(move || files.disk.sync_dir(&files.directory)).await??;
+        tracing::info!(partition, fetched, reused = listed.len() - fetched, "received data files");
+        Ok(link.send_json(&None::<u64>).await?)
+    }
+
+    /// Returns whether the file had to be downloaded.
+    async fn receive_data_file(
+        &self,
+        partition: PartitionId,
+        file: DataFile,
+        link: &mut Link,
+    ) -> Result<bool> {
+        let path = self.snapshots.tier.files.path(partition.into(), file.id);
+        let verify = || {
+            let (disk, path) = (self.snapshots.disk.clone(), path.clone());
+            // An earlier process may have written the file without syncing it.
+            spawn_blocking(move || {
+                disk_tier::verify_file(&*disk, &path, file).and_then(|()| disk.open(&path)?.sync())
+            })
+        };
+        if verify().await?.is_ok() {
+            return Ok(false);
+        }
+        // A name identifies its content, so a partial or corrupt copy can be overwritten in place.
+        let (tier, target) = (self.snapshots.tier.clone(), path.clone());
+        let open = move || {
+            tier.require_disk_space()?;
+            // Creating an existing file would truncate it, and the current tree may be using it.
+            let copy = match tier.files.disk.open(&target) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound => tier.files.disk.create(&target)?,
+                opened => opened?,
+            };
+            copy.set_len(file.bytes).map(|()| copy)
+        };
+        let copy = spawn_blocking(open).await??;
+        link.send_json(&file.id).await?;
+        receive_range(copy, 0..file.bytes, link).await?;
+        verify().await?.context("the other node sent a corrupt data file")?;
+        Ok(true)
     }
 
     /// Loads a downloaded snapshot into its partition. The snapshot must be at or after `index`. On failure,
@@ -135,6 +216,20 @@ impl Transfers {
         let _ = self.snapshot_requests.send(request(reply));
         response.await.context("the node is shutting down")
     }
+}
+
+/// Writes the next chunks from `link` to a range of `file`, and syncs it.
+async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Link) -> Result<()> {
+    let mut offset = range.start;
+    while offset < range.end {
+        let (file, chunk) =
+            (file.clone(), timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??);
+        let end = offset + chunk.len() as u64;
+        // A single large sync at the end would stall WAL writes.
+        spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;
+        offset = end;
+    }
+    Ok(spawn_blocking(move || file.sync()).await??)
 }
 
 /// Opens or creates a partial download and returns it with its length. Deletes all other partial downloads

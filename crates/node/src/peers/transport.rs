@@ -16,7 +16,9 @@ use super::{
 use crate::{
     ports::listeners,
     runtime::{
+        backpressure::Backpressure,
         directory::{self, MemberIdentity},
+        disk_tier,
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -64,6 +66,7 @@ pub struct TransportParts {
     pub offers: mpsc::UnboundedReceiver<SnapshotOffer>,
     /// Hands relay connections to the network thread.
     pub relays: mpsc::Sender<IncomingRelay>,
+    pub backpressure: Arc<Backpressure>,
     pub snapshots: SnapshotDirectory,
     pub snapshot_requests: Sender<snapshot_thread::Request>,
     /// The retention used for row expiry, updated as node profiles change.
@@ -83,10 +86,13 @@ struct Transport {
     /// Limits authenticated connections.
     connections: Semaphore,
     transfers: Transfers,
+    backpressure: Arc<Backpressure>,
     retention: Arc<RwLock<Retention>>,
     send_queues: Arc<SendQueues>,
     /// The tasks that maintain the outgoing connections, by member ID. Dropping an entry aborts its tasks.
     senders: Mutex<BTreeMap<u64, JoinSet<()>>>,
+    /// The last member that was rejected because of its release.
+    last_rejected: Mutex<Option<u64>>,
 }
 
 impl PeersThread {
@@ -98,6 +104,7 @@ impl PeersThread {
             send_queues,
             offers,
             relays,
+            backpressure,
             snapshots,
             snapshot_requests,
             retention,
@@ -108,6 +115,7 @@ impl PeersThread {
             listener.with_context(|| listeners::address_in_use(config.cluster.listen, "cluster.listen"))?;
         let transport = Arc::new(Transport {
             relays,
+            backpressure,
             connections: Semaphore::new(limits::PEER_CONNECTIONS_MAX),
             transfers: Transfers {
                 snapshots,
@@ -119,6 +127,7 @@ impl PeersThread {
             retention,
             send_queues,
             senders: Mutex::default(),
+            last_rejected: Mutex::default(),
         });
         let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
@@ -195,6 +204,16 @@ impl Transport {
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member =
             Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
+        // As the leader, an earlier release would miss list entries and leave entity copies stale.
+        if sender.profile.cluster_version < disk_tier::CLUSTER_VERSION
+            && directory::is_upgraded(&self.config.data_dir)
+        {
+            if self.last_rejected.lock().replace(member) != Some(member) {
+                let node = sender.profile.name;
+                tracing::warn!(node, "rejected a peer whose release is too old for this cluster; upgrade it");
+            }
+            return None;
+        }
         self.cluster.roster.lock().learn(sender.profile, sender.others);
         self.connect_to_roster();
         Some(member)
@@ -286,6 +305,9 @@ impl Transport {
             frames.push(Frame::decode(&link.receive(limits::PEER_FRAME_BYTES_MAX).await?)?);
             while let Some(next) = link.buffered(limits::PEER_FRAME_BYTES_MAX)? {
                 frames.push(Frame::decode(&next)?);
+            }
+            if frames[0].is_bulk() {
+                self.backpressure.admit_write().await;
             }
             while frames[0].is_bulk() && self.is_backlog_full() {
                 sleep(Duration::from_millis(1)).await;

@@ -14,7 +14,7 @@ use tokio::{
 use tollgate_config::Listen;
 use tollgate_sys::threads::{self, CpuSet};
 
-/// Listeners, and the runtime that serves them.
+/// Listeners, and the runtime of the first network thread, which accepts their connections.
 pub struct Listeners {
     pub runtime: Runtime,
     pub volt: TcpSocket,
@@ -36,7 +36,7 @@ pub struct Addresses {
 }
 
 impl Listeners {
-    /// Binds all client ports. `net_core` is set if the network thread has a dedicated CPU.
+    /// Binds all client ports. `net_core` is set if the first network thread has a dedicated CPU.
     pub fn bind(listen: &Listen, net_core: bool) -> Result<Listeners> {
         let mut builder = Builder::new_current_thread();
         // Query threads are spawned by the network thread and must not inherit its CPU affinity.

@@ -4,6 +4,7 @@
 pub use super::slots::Reason;
 
 use super::{
+    balancer::{Assignment, Balancer},
     client::{self, Client, ClientIdentity, ServerTls},
     log_throttle::ThrottledLog,
     slots::{Activity, SlotGrant, SlotLimits, SlotTable},
@@ -23,13 +24,14 @@ use std::{
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
+    runtime::Handle,
     sync::{Semaphore, mpsc},
 };
 use tollgate_config::{Config, limits};
 use tollgate_engine::forwarding::Channel;
 use tollgate_sys::{clock, local_socket, offload, open_files, tls::Stream};
 
-type Relayed = (Stream, ClientIdentity, Option<Arc<Channel>>);
+type Relayed = (Stream, ClientIdentity, Option<Arc<Channel>>, Assignment);
 
 const WITHOUT_TLS: &str = "the client did not use TLS";
 
@@ -57,7 +59,8 @@ pub struct RejectMessages {
 
 impl Ports {
     pub fn new(config: &Config, tls: Option<Arc<ServerTls>>, on_tls_failure: &TlsFailureHook) -> Ports {
-        let capacity = config.limits.connections.min(open_files::connections_max(limits::EXTRA_CONNECTIONS));
+        let capacity =
+            config.limits.connections.min(open_files::connections_max(config.extra_files_per_port()));
         let per_address = match config.limits.connections_per_address {
             0 => capacity.div_ceil(2),
             limit => limit,
@@ -91,6 +94,13 @@ impl Ports {
             tls,
         }
     }
+
+    /// Sets the runtimes of the network threads. Call it once, before the ports accept connections.
+    pub fn serve_on(&self, runtimes: &[Handle]) {
+        for (first, port) in [&self.volt, &self.http, &self.kafka, &self.postgres].into_iter().enumerate() {
+            port.balancer.get_or_init(|| Balancer::new(runtimes, first));
+        }
+    }
 }
 
 /// A client port and its connection limits.
@@ -109,6 +119,7 @@ pub struct Port {
     admits_simulators: bool,
     /// The queue of connections relayed by other nodes. Set when the port starts serving.
     relayed: OnceLock<mpsc::Sender<Relayed>>,
+    balancer: OnceLock<Balancer>,
 }
 
 #[derive(Default)]
@@ -177,6 +188,7 @@ impl Port {
             on_tls_failure,
             admits_simulators: false,
             relayed: OnceLock::new(),
+            balancer: OnceLock::new(),
         }
     }
 
@@ -199,7 +211,7 @@ impl Port {
     ///
     /// # Panics
     ///
-    /// Panics if called more than once.
+    /// Panics if called more than once, or before [`Ports::serve_on`].
     pub async fn accept<F>(
         self: &Arc<Port>,
         listener: TcpListener,
@@ -210,14 +222,16 @@ impl Port {
     {
         let (sender, mut relayed) = mpsc::channel(1);
         self.relayed.set(sender).expect("a port is served once");
+        let balancer = self.balancer.get().expect("the network threads are set");
         loop {
             let (socket, peer) = tokio::select! {
                 accepted = self.next_socket(&listener) => accepted,
-                Some((stream, identity, channel)) = relayed.recv() => {
+                Some((stream, identity, channel, thread)) = relayed.recv() => {
                     if let Some(slot) = self.acquire_slot(identity.address) {
                         let (address, activity) = (identity.address, slot.activity.clone());
-                        let served = serve(Client { stream, slot, identity, is_relayed: true, channel });
-                        self.spawn(address, &activity, served);
+                        let client = Client { stream, slot, identity, is_relayed: true, channel };
+                        let serve = serve.clone();
+                        self.spawn(thread, address, &activity, async move { serve(client).await });
                     }
                     continue;
                 }
@@ -232,7 +246,10 @@ impl Port {
             };
             let (port, activity) = (self.clone(), slot.activity.clone());
             let (serve, no_tls) = (serve.clone(), reject_messages.no_tls.clone());
-            self.spawn(peer, &activity, async move {
+            // Move the socket to the I/O driver of the thread that serves it.
+            let socket = socket.into_std();
+            self.spawn(balancer.assign(), peer, &activity, async move {
+                let socket = TcpStream::from_std(socket?)?;
                 let is_simulator =
                     port.admits_simulators && local_socket::is_own_connection(peer, socket.local_addr()?);
                 socket.set_nodelay(true)?;
@@ -248,16 +265,17 @@ impl Port {
         }
     }
 
-    /// Serves a connection that another node has relayed.
+    /// Serves a connection that another node has relayed. `stream` must be registered with `thread`.
     pub async fn serve_relayed(
         &self,
         stream: Stream,
         identity: ClientIdentity,
         channel: Option<Arc<Channel>>,
+        thread: Assignment,
     ) {
         if let Some(relayed) = self.relayed.get() {
             // If the port has stopped serving, dropping the stream closes it.
-            let _ = relayed.send((stream, identity, channel)).await;
+            let _ = relayed.send((stream, identity, channel, thread)).await;
         }
     }
 
@@ -278,13 +296,15 @@ impl Port {
 
     fn spawn(
         self: &Arc<Port>,
+        thread: Assignment,
         peer: SocketAddr,
         activity: &Activity,
         served: impl Future<Output = io::Result<()>> + Send + 'static,
     ) {
         let port = self.clone();
         let served = offload::task(served);
-        let task = tokio::spawn(async move {
+        let task = thread.spawn(|thread| async move {
+            let _thread = thread;
             if let Err(error) = served.await {
                 port.on_connection_error(peer, &error);
             }

@@ -1,4 +1,4 @@
-//! Tracks the size of the committed entries that at least one executor has not applied. A follower limits
+//! Tracks the size of the committed entries that at least one partition has not applied. A follower limits
 //! this backlog, because it must apply all of it before it can become leader.
 
 use std::sync::{
@@ -10,10 +10,10 @@ use tollgate_cluster::consensus::LogEvent;
 #[derive(Clone, Default)]
 pub(super) struct CommitBacklog(Arc<AtomicUsize>);
 
-/// Log events shared by all executors. They count toward the backlog until the last executor drops them.
-pub struct EventBatch {
+/// Log events, which count toward the backlog until they are dropped.
+pub(super) struct EventBatch {
     pub(super) events: Vec<LogEvent>,
-    bytes: usize,
+    pub(super) bytes: usize,
     backlog: CommitBacklog,
 }
 

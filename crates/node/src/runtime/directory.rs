@@ -188,8 +188,11 @@ fn creation_time(file: &File) -> io::Result<Vec<u8>> {
     Ok(since_1970.map_or_else(Vec::new, |time| format!("{}\n", time.as_nanos()).into_bytes()))
 }
 
-/// The current layout version. In version 1, each partition had its own Raft group.
-const VERSION: u32 = 2;
+/// The current layout version. In version 1, each partition had its own Raft group. In version 2, each
+/// partition had a copy of the lists, and there were no entity copies.
+const VERSION: u32 = 3;
+/// The layout version until [`finish_upgrade`] is called.
+const COMPATIBLE_VERSION: u32 = 2;
 const IDENTITY: &str = "identity.toml";
 const TOKEN_KEY_FINGERPRINT: &str = "token-key-fingerprint";
 
@@ -302,8 +305,9 @@ impl DataDirectory {
         );
         ensure!(
             partitions == config.partitions,
-            "{} was created with {partitions} partitions, but the configuration specifies {}; the \
-             partition count cannot be changed",
+            "{0} was created with {partitions} partitions, but the configuration specifies {1}; set \
+             `partitions = {partitions}`. To change the count, take a backup and run `tollgate restore \
+             <BACKUP> --data-dir <NEW_DIR> --partitions {1}`",
             path.display(),
             config.partitions
         );
@@ -335,7 +339,7 @@ impl DataDirectory {
     /// Records that the WAL exists and uses the current layout. From now on, a missing WAL is an error.
     pub fn mark_log_started(&self) -> Result<()> {
         let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&self.path)?;
-        if version < VERSION {
+        if version < COMPATIBLE_VERSION {
             write_identity(&self.path, partitions, cluster_start_ms)?;
         }
         match fs::remove_file(self.path.join(NEW)) {
@@ -443,8 +447,29 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
 }
 
 fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> Result<()> {
-    let identity = Identity { version: VERSION, partitions, cluster_start_ms, epoch: 0 };
+    let identity = Identity { version: COMPATIBLE_VERSION, partitions, cluster_start_ms, epoch: 0 };
     write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
+}
+
+/// Writes the identity of a new database whose log and snapshots already exist.
+pub fn write_new_identity(directory: &Path, partitions: u16) -> Result<()> {
+    write_identity(directory, partitions, clock::wall_us() / 1000)?;
+    finish_upgrade(directory)
+}
+
+/// Records the current layout version, so that earlier releases reject the directory instead of misreading
+/// it. A cluster member can be downgraded until all members are upgraded, so it must not call this earlier.
+pub fn finish_upgrade(directory: &Path) -> Result<()> {
+    let identity = read_identity(directory)?;
+    if identity.version == VERSION {
+        return Ok(());
+    }
+    write(directory, &directory.join(IDENTITY), &toml::to_string(&Identity { version: VERSION, ..identity })?)
+}
+
+/// Returns whether [`finish_upgrade`] has been called.
+pub fn is_upgraded(directory: &Path) -> bool {
+    read_identity(directory).is_ok_and(|identity| identity.version == VERSION)
 }
 
 /// Returns whether the WAL has a segment, which is true of every database that has ever been served.

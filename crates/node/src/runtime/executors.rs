@@ -1,26 +1,41 @@
-//! The interface to a node's executors: maps partitions to executors, submits inputs, and takes read
+//! The interface to a node's executors: submits calls, runs callbacks on partitions, and takes read
 //! snapshots.
 
 use super::{
-    executor::{ExecutorMailbox, Input},
-    mailbox::RunOn,
+    mailbox::{Input, LogNotification, Mailbox, RunOn},
+    scheduler::Scheduler,
 };
 use anyhow::Context;
-use std::{sync::Arc, time::Duration};
+use parking_lot::Mutex;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 use tollgate_engine::{
     call::PartitionId,
-    engine::{Engine, Freshness},
-    partition::PositionedSnapshot,
+    engine::{Engine, Freshness, Visit},
+    partition::{Partition, PartitionState, PositionedSnapshot},
 };
+use tollgate_procedures::PartitionSet;
 use tollgate_storage::{HistorySlice, SliceCursor, Store};
 use tollgate_sys::clock;
 
 /// A handle to all executors of the node. Cheap to clone.
 #[derive(Clone)]
-pub struct Executors {
-    mailboxes: Arc<[Arc<ExecutorMailbox>]>,
-    /// The executor of each partition. Every call needs it, and a lookup is faster than a division.
-    owners: Arc<[usize]>,
+pub struct Executors(pub(super) Arc<Shared>);
+
+pub(super) struct Shared {
+    mailbox: Mailbox,
+    /// `None` before the executors start and after they stop.
+    pub scheduler: Mutex<Option<Scheduler>>,
+    count: usize,
+    partitions: PartitionId,
+    pub is_tiered: AtomicBool,
+    pub queue_depth: AtomicUsize,
+    pub heartbeat: AtomicBool,
 }
 
 /// Timeout for read snapshots requested by background threads. A snapshot is normally ready after a few log
@@ -41,45 +56,88 @@ pub struct LocalCopy {
 pub struct ExecutorStopped;
 
 impl Executors {
-    /// Creates a handle from one mailbox per executor. Partitions are assigned to executors round-robin.
-    pub fn new(mailboxes: Vec<Arc<ExecutorMailbox>>, partitions: PartitionId) -> Executors {
-        let owners = (0..usize::from(partitions)).map(|partition| partition % mailboxes.len()).collect();
-        Executors { mailboxes: mailboxes.into(), owners }
+    /// Creates the handle for `count` executors. Requests wait until the executors are started.
+    pub fn new(count: usize, partitions: PartitionId) -> Executors {
+        let (mailbox, (scheduler, is_tiered, queue_depth, heartbeat)) = (Mailbox::new(), Default::default());
+        Executors(Arc::new(Shared {
+            mailbox,
+            scheduler,
+            count,
+            partitions,
+            is_tiered,
+            queue_depth,
+            heartbeat,
+        }))
     }
 
-    pub fn mailboxes(&self) -> &[Arc<ExecutorMailbox>] {
-        &self.mailboxes
+    pub(crate) fn mailbox(&self) -> &Mailbox {
+        &self.0.mailbox
     }
 
     pub fn count(&self) -> usize {
-        self.mailboxes.len()
+        self.0.count
     }
 
     /// Returns the total number of partitions.
     pub fn partitions(&self) -> PartitionId {
-        self.owners.len() as PartitionId
+        self.0.partitions
     }
 
-    /// Returns the executor that owns `partition`. Unknown partitions map to executor 0, which rejects their
-    /// calls.
-    #[inline]
-    pub fn owner_of(&self, partition: PartitionId) -> usize {
-        self.owners.get(usize::from(partition)).copied().unwrap_or(0)
+    /// Returns the approximate number of waiting calls.
+    pub fn queue_depth(&self) -> u32 {
+        self.0.queue_depth.load(Relaxed) as u32
     }
 
-    /// Returns the number of queued inputs for each executor.
-    pub fn queue_depths(&self) -> Vec<u32> {
-        self.mailboxes.iter().map(|mailbox| mailbox.queue_depth() as u32).collect()
+    /// Returns whether any partition has rows on disk.
+    pub(crate) fn is_tiered(&self) -> bool {
+        self.0.is_tiered.load(Relaxed)
+    }
+
+    /// Returns whether there has been a tick without a stuck job since the last call.
+    pub(super) fn take_heartbeat(&self) -> bool {
+        self.0.heartbeat.swap(false, Relaxed)
+    }
+
+    /// Keeps jobs from starting or finishing until the returned guard is dropped. Tests use this to simulate
+    /// overload.
+    pub fn pause(&self) -> impl Sized {
+        self.0.scheduler.lock()
+    }
+
+    /// Makes the executors exit once all queued work has committed.
+    pub fn stop(&self) {
+        self.mailbox().put(Input::Stop, RunOn::Owner);
     }
 
     /// Queues an input, regardless of the queue's capacity.
-    pub fn put(&self, executor: usize, input: Input, run_on: RunOn) -> Result<(), ExecutorStopped> {
-        if self.mailboxes[executor].put(input, run_on) { Ok(()) } else { Err(ExecutorStopped) }
+    pub(crate) fn put(&self, input: Input, run_on: RunOn) -> Result<(), ExecutorStopped> {
+        if self.mailbox().put(input, run_on) { Ok(()) } else { Err(ExecutorStopped) }
     }
 
-    /// Queues an input to run on the executor's own thread.
-    pub fn send(&self, executor: usize, input: Input) -> Result<(), ExecutorStopped> {
-        self.put(executor, input, RunOn::Owner)
+    /// Queues a callback that runs on an executor after the partition's earlier calls, on a leader or a
+    /// follower. The callback blocks the partition, so keep it short.
+    ///
+    /// # Panics
+    ///
+    /// Panics if the partition does not exist.
+    pub fn visit(
+        &self,
+        partition: PartitionId,
+        visitor: impl FnOnce(&mut Partition) + Send + 'static,
+    ) -> Result<(), ExecutorStopped> {
+        assert!(partition < self.partitions(), "partition {partition} does not exist");
+        self.put(Input::Visit(Visit::once(partition, visitor)), RunOn::Owner)
+    }
+
+    /// Makes the leader append an empty block for the partition, to advance its log position.
+    pub fn advance(&self, partition: PartitionId) -> Result<(), ExecutorStopped> {
+        self.visit(partition, Partition::record_transaction)
+    }
+
+    /// Replaces a partition with a snapshot from another node, ahead of any later log events.
+    pub fn install(&self, partition: PartitionId, state: Box<PartitionState>) {
+        self.mailbox().notifications.push(LogNotification::Snapshot(partition, state));
+        self.mailbox().wake(RunOn::Owner);
     }
 
     /// Returns a consistent read snapshot of all partitions, in partition order. Blocks until the snapshot's
@@ -88,9 +146,11 @@ impl Executors {
         let (sender, views) = crossbeam::channel::unbounded();
         // The receiver may have timed out.
         let publish = Arc::new(move |view| drop(sender.send(view)));
-        self.send(0, Input::FreezeAll(publish)).context("the executor has stopped")?;
+        let freeze = move |partition: &mut Partition| partition.freeze(Freshness::Latest, publish.clone());
+        let visit = Visit::new(PartitionSet::all(self.partitions()), freeze);
+        self.put(Input::Visit(visit), RunOn::Owner).context("the executor has stopped")?;
         let deadline = clock::now() + timeout;
-        let count = self.owners.len();
+        let count = usize::from(self.partitions());
         let mut frozen: Vec<PositionedSnapshot> = Vec::with_capacity(count);
         while frozen.len() < count {
             frozen.push(views.recv_deadline(deadline).context("not all partitions responded in time")?);
@@ -118,8 +178,7 @@ impl Executors {
     ) -> anyhow::Result<PositionedSnapshot> {
         let (sender, view) = crossbeam::channel::bounded(1);
         let publish = Arc::new(move |frozen| drop(sender.try_send(frozen)));
-        let freeze = Input::Freeze { partition, freshness, publish };
-        self.send(self.owner_of(partition), freeze).context("the executor has stopped")?;
+        self.visit(partition, move |it| it.freeze(freshness, publish)).context("the executor has stopped")?;
         view.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
 
@@ -150,61 +209,44 @@ impl Executors {
     ) -> anyhow::Result<Option<HistorySlice>> {
         let (sender, slice) = crossbeam::channel::bounded(1);
         let publish = Box::new(move |frozen| drop(sender.try_send(frozen)));
-        let freeze = Input::FreezeSlice { partition, cursor, publish };
-        self.send(self.owner_of(partition), freeze).context("the executor has stopped")?;
+        self.visit(partition, move |it| it.freeze_slice(&cursor, publish))
+            .context("the executor has stopped")?;
         slice.recv_timeout(timeout).with_context(|| format!("partition {partition} did not respond in time"))
     }
 
-    /// Runs `callback` on a partition's store, on a leader or a follower. Waits if the partition is lent to a
-    /// long call. The callback blocks the executor, so keep it short.
+    /// Like [`Executors::visit`], but reads the partition's store and returns the result.
     pub async fn read<T: Send + 'static>(
         &self,
         partition: PartitionId,
         callback: impl FnOnce(&Store) -> T + Send + 'static,
     ) -> Result<T, ExecutorStopped> {
-        let callback = move |engine: &Engine| {
-            callback(engine.partition(partition).expect("the partition is not lent out").store())
-        };
-        self.inspect(self.owner_of(partition), Some(partition), callback).await
-    }
-
-    async fn inspect<T: Send + 'static>(
-        &self,
-        executor: usize,
-        partition: Option<PartitionId>,
-        callback: impl FnOnce(&Engine) -> T + Send + 'static,
-    ) -> Result<T, ExecutorStopped> {
         let (sender, result) = tokio::sync::oneshot::channel();
         // The caller may have been canceled.
-        let inspect = Box::new(move |engine: &Engine| drop(sender.send(callback(engine))));
-        self.send(executor, Input::Inspect { partition, inspect })?;
+        self.visit(partition, move |partition| drop(sender.send(callback(partition.store()))))?;
         result.await.map_err(|_| ExecutorStopped)
     }
 
-    /// Waits until `condition` has been true for each engine, not necessarily at the same time.
+    /// Waits until `condition` is true for the engine.
     pub async fn wait_for(
         &self,
         condition: impl Fn(&Engine) -> bool + Copy + Send + 'static,
     ) -> Result<(), ExecutorStopped> {
-        for executor in 0..self.count() {
-            while !self.inspect(executor, None, condition).await? {
-                tokio::time::sleep(Duration::from_millis(1)).await;
+        loop {
+            let (sender, result) = tokio::sync::oneshot::channel();
+            self.put(Input::Inspect(Box::new(move |it| _ = sender.send(condition(it)))), RunOn::Owner)?;
+            if result.await.map_err(|_| ExecutorStopped)? {
+                return Ok(());
             }
+            tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        Ok(())
     }
 
-    /// Makes every executor publish its statistics, including memory usage. An executor that misses the
-    /// timeout keeps its previous values.
+    /// Publishes the current statistics, including memory usage. A partition that misses the timeout or is
+    /// running a long call keeps its previous values.
     pub fn refresh(&self, timeout: Duration) {
-        let (done, published) = crossbeam::channel::unbounded();
-        let requested = (0..self.count())
-            .filter(|&executor| self.send(executor, Input::PublishStats { done: done.clone() }).is_ok());
-        let deadline = clock::now() + timeout;
-        for _ in 0..requested.count() {
-            if published.recv_deadline(deadline).is_err() {
-                return;
-            }
+        let (done, published) = crossbeam::channel::bounded(0);
+        if self.put(Input::PublishStats(done), RunOn::Owner).is_ok() {
+            let _ = published.recv_timeout(timeout);
         }
     }
 }

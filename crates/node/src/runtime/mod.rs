@@ -1,15 +1,18 @@
 //! The threads and files that run the engine, independent of any client protocol.
 //!
-//! - [`executor`], [`log_thread`], [`snapshot_thread`] and [`watchdog`] are the threads. Each executor has a
-//!   [`mailbox`], and other components send requests through [`executors`].
+//! - [`executor`], [`log_thread`], [`snapshot_thread`] and [`watchdog`] are the threads. The executors share
+//!   a `scheduler` and its [`mailbox`], to which other components send requests through [`executors`].
 //! - [`status_board`] holds the metrics that the threads publish.
 //! - [`replication`] is their shared log, with its `backlog`.
 //! - [`directory`] is the data directory, with its [`snapshot_files`] and [`log_end`].
+//! - [`disk_tier`] holds the rows that have left memory, and [`backpressure`] delays writes until they have.
 //! - [`recover`] restores state from the directory, and [`upgrade`] converts an old one.
 
 mod backlog;
+pub mod backpressure;
 pub mod clock_monitor;
 pub mod directory;
+pub mod disk_tier;
 pub mod executor;
 pub mod executors;
 pub mod log_end;
@@ -21,10 +24,10 @@ pub(crate) mod receipts;
 pub mod recover;
 pub mod recovery_progress;
 pub mod replication;
+mod scheduler;
 pub mod snapshot_files;
 pub mod snapshot_thread;
 pub mod status_board;
-pub(crate) mod stream_slice;
 pub mod thread;
 pub mod upgrade;
 pub mod watchdog;

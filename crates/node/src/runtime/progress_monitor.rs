@@ -12,9 +12,9 @@ use tollgate_sys::{clock, stop::StopSignal};
 pub struct ProgressMonitor(Arc<StopSignal>);
 
 impl ProgressMonitor {
-    /// Starts the monitor. `network` is the runtime that serves the client ports.
+    /// Starts the monitor. `network` holds the runtime of each network thread.
     pub fn start(
-        network: Handle,
+        network: Vec<Handle>,
         executors: Executors,
         watchdog: Arc<Watchdog>,
         replication: Replication,
@@ -22,18 +22,17 @@ impl ProgressMonitor {
         let stop = Arc::new(StopSignal::default());
         let monitor = ProgressMonitor(stop.clone());
         spawn("progress", move || {
-            let mut probe = network.spawn(async {});
+            let mut probes = Vec::from_iter(network.iter().map(|runtime| runtime.spawn(async {})));
             while !stop.wait_until(clock::now() + Duration::from_millis(PROGRESS_CHECK_MS)) {
-                let is_responsive = probe.is_finished();
-                if is_responsive {
-                    probe = network.spawn(async {});
+                let mut sources = vec![(Component::Partition, !watchdog.has_canceled_call())];
+                for (probe, runtime) in probes.iter_mut().zip(&network) {
+                    let is_responsive = probe.is_finished();
+                    if is_responsive {
+                        *probe = runtime.spawn(async {});
+                    }
+                    sources.push((Component::Network, is_responsive));
                 }
-                let mut sources = vec![
-                    (Component::Network, is_responsive),
-                    (Component::Partition, !watchdog.has_canceled_call()),
-                ];
-                let mailboxes = executors.mailboxes().iter();
-                sources.extend(mailboxes.map(|mailbox| (Component::Executor, mailbox.take_heartbeat())));
+                sources.push((Component::Executor, executors.take_heartbeat()));
                 replication.change(|consensus| consensus.check_progress(&sources));
             }
             Ok(())

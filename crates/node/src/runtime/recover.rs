@@ -20,7 +20,7 @@ use tollgate_engine::{
     round,
 };
 use tollgate_schema::catalog::Catalog;
-use tollgate_storage::Store;
+use tollgate_storage::{Store, tier::DiskError};
 
 /// The inputs to recovery.
 pub struct Recovery<'a> {
@@ -57,7 +57,13 @@ impl Recovery<'_> {
         let recover = |id, blocks: Blocks| -> Result<_> {
             let mut report = ReplayReport::default();
             let (mut partition, header) = self.load_snapshot(id, &mut report)?;
-            check(log, &blocks, header.as_ref())?;
+            check(log, &blocks, header.as_ref()).map_err(|error| match report.snapshots_refused {
+                0 => error,
+                _ => error.context(
+                    "the snapshots or data files named above are corrupt or missing, and the log cannot \
+                     replace them; restore a backup, or empty the data directory of a cluster member",
+                ),
+            })?;
             self.replay(&mut partition, log, &blocks, through_index, &mut report)?;
             Ok((partition, header.map(|header| header.meta), report))
         };
@@ -91,7 +97,8 @@ impl Recovery<'_> {
         Ok((Partition::new(id, state, self.snapshots.legacy.clone()), header))
     }
 
-    /// Applies the blocks after the partition's applied index, up to and including `through_index`.
+    /// Applies the blocks after the partition's applied index, up to and including `through_index`. Moves
+    /// rows to disk whenever the tables have grown by their share of a quarter of the memory limit.
     pub(super) fn replay(
         &self,
         partition: &mut Partition,
@@ -99,7 +106,7 @@ impl Recovery<'_> {
         blocks: &Blocks,
         through_index: u64,
         report: &mut ReplayReport,
-    ) -> Result<(), FatalError> {
+    ) -> Result<()> {
         let blocks = &blocks[blocks.partition_point(|&(index, _)| index <= partition.applied_index())..];
         // Decode all blocks first, to fail early if one was written by a newer version.
         for &(index, ref data) in blocks {
@@ -113,15 +120,32 @@ impl Recovery<'_> {
         }
         self.progress.add_total(report.log_bytes);
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
+        let budget = self.snapshots.tier.memory_limit_bytes / 4 / u64::from(self.partitions);
+        let (mut unchecked_bytes, mut resident_bytes) = (0, 0);
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
-            partition.apply(position(*index), Some(data))?;
+            DiskError::catch(|| partition.apply(position(*index), Some(data)))??;
             self.progress.add_applied(data.len() as u64);
+            unchecked_bytes += data.len() as u64;
+            if unchecked_bytes > budget / 16 {
+                unchecked_bytes = 0;
+                if table_bytes(partition.store()) > resident_bytes + budget {
+                    // The node can still start, and rejects writes if it is out of memory.
+                    if let Err(error) = self.snapshots.tier.spill(partition.id, partition.store_mut()) {
+                        tracing::warn!("cannot move rows to disk during recovery: {error:#}");
+                    }
+                    resident_bytes = table_bytes(partition.store());
+                }
+            }
         }
         if through_index > partition.applied_index() {
             partition.apply(position(through_index), None)?;
         }
         Ok(())
     }
+}
+
+fn table_bytes(store: &Store) -> u64 {
+    store.memory().iter().map(|table| table.copied_bytes() + table.index_bytes).sum()
 }
 
 /// Splits the rounds in the WAL into blocks, grouped by partition.

@@ -5,8 +5,12 @@
 //! thread hop per call, and a slow procedure cannot delay heartbeats.
 
 use super::{
-    backlog::CommitBacklog, executor::LogNotification, executors::Executors, log_thread, mailbox::RunOn,
-    receipts::Receipts, thread::ExitOnPanic,
+    backlog::CommitBacklog,
+    executors::Executors,
+    log_thread,
+    mailbox::{LogNotification, RunOn},
+    receipts::Receipts,
+    thread::ExitOnPanic,
 };
 use bytes::Bytes;
 use crossbeam::channel::Sender;
@@ -44,8 +48,6 @@ struct Inner {
 struct State {
     consensus: Consensus,
     actions: Actions,
-    /// See [`Replication::gather`].
-    is_gathering: bool,
 }
 
 impl State {
@@ -101,7 +103,7 @@ impl Replication {
         Replication(Arc::new(Inner {
             member,
             receipts: Receipts::new(consensus.view().members[0].committed_index, clock::entropy()),
-            state: Mutex::new(State { consensus, actions: Actions::default(), is_gathering: false }),
+            state: Mutex::new(State { consensus, actions: Actions::default() }),
             log,
             executors,
             backlog: CommitBacklog::default(),
@@ -131,17 +133,8 @@ impl Replication {
         outcome
     }
 
-    /// Batches the proposals made during `work`, so that the local WAL and each follower sync only once.
-    pub fn gather(&self, work: impl FnOnce()) {
-        self.0.state.lock().is_gathering = true;
-        work();
-        let mut state = self.0.state.lock();
-        state.is_gathering = false;
-        self.release(state);
-    }
-
     fn release(&self, mut state: MutexGuard<'_, State>) {
-        let State { consensus, actions, .. } = &mut *state;
+        let State { consensus, actions } = &mut *state;
         let has_frames = !actions.frames.is_empty();
         let wake_on = self.dispatch(consensus, actions);
         // Unlock first. A woken thread often preempts its waker, and would then block on this lock.
@@ -150,7 +143,7 @@ impl Replication {
             self.0.network.flush();
         }
         if let Some(run_on) = wake_on {
-            self.0.executors.mailboxes().iter().for_each(|mailbox| mailbox.wake(run_on));
+            self.0.executors.mailbox().wake(run_on);
         }
     }
 
@@ -176,10 +169,7 @@ impl Replication {
         }
         let wake_on = (!actions.events.is_empty()).then(|| {
             let events = self.0.backlog.add(std::mem::take(&mut actions.events));
-            executors
-                .mailboxes()
-                .iter()
-                .for_each(|mailbox| mailbox.notifications.push(LogNotification::Log(events.clone())));
+            executors.mailbox().notifications.push(LogNotification::Log(events));
             // A follower's network thread forwards calls, so it must not be delayed by applying a large
             // entry.
             match consensus.leader_epoch() {
@@ -260,12 +250,7 @@ impl Replication {
 
 impl ReplicatedLog for Replication {
     fn propose(&mut self, leader_epoch: LeaderEpoch, data: Bytes) -> Option<Position> {
-        let mut state = self.0.state.lock();
-        let position = state.change(|consensus| consensus.propose(leader_epoch, data));
-        if !state.is_gathering {
-            self.release(state);
-        }
-        position
+        self.change(|consensus| consensus.propose(leader_epoch, data))
     }
 
     fn request_read_index(&mut self, leader_epoch: LeaderEpoch) -> Option<ReadIndexTicket> {
@@ -276,12 +261,9 @@ impl ReplicatedLog for Replication {
 #[cfg(test)]
 pub(super) mod tests {
     use super::*;
-    use crate::runtime::executor::ExecutorMailbox;
-    use std::path::Path;
     use tollgate_cluster::{
-        consensus::{FOUNDER, GROUP, MemberConfig},
-        disk::FaultyDisk,
-        log::{self, LogConfig, RecoveredGroup},
+        consensus::{FOUNDER, MemberConfig},
+        log::RecoveredGroup,
     };
 
     struct NoNetwork;
@@ -296,7 +278,7 @@ pub(super) mod tests {
         group: RecoveredGroup,
         log: Sender<log_thread::Request>,
     ) -> (Replication, Executors) {
-        let executors = Executors::new(vec![Arc::new(ExecutorMailbox::new(Arc::default()))], 1);
+        let executors = Executors::new(1, 1);
         let single_node = MemberConfig {
             member: FOUNDER,
             name: String::new(),
@@ -306,31 +288,5 @@ pub(super) mod tests {
         };
         let (consensus, offers) = (Consensus::new(single_node, group).unwrap(), mpsc::unbounded_channel().0);
         (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)
-    }
-
-    #[test]
-    fn gathered_proposals_reach_the_log_as_one_batch() {
-        let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-        let mut opened = log::open(Arc::new(FaultyDisk::new(1)), Path::new("/log"), config).unwrap();
-        let (log, requests) = crossbeam::channel::unbounded();
-        let (replication, _) = single_node(opened.take_group(GROUP), log);
-        let persist = |request| {
-            let log_thread::Request::Append(batch) = request else { panic!("expected an append") };
-            replication.change(|consensus| consensus.persisted(batch.ready_number()));
-            batch.data_bytes()
-        };
-        let written_bytes = || requests.try_iter().map(persist).collect::<Vec<_>>();
-        replication.change(|_| ());
-        written_bytes();
-        let leader_epoch = replication.leadership().leader_epoch.unwrap();
-        let propose = || {
-            ["a", "bc"]
-                .into_iter()
-                .for_each(|data| _ = replication.clone().propose(leader_epoch, data.into()))
-        };
-        replication.gather(propose);
-        assert_eq!(written_bytes(), [3]);
-        propose();
-        assert_eq!(written_bytes(), [1, 2]);
     }
 }

@@ -1,6 +1,7 @@
 //! Snapshot files: loading the latest usable one, writing new ones, installing those received from another
 //! node, and computing how far the WAL can be truncated.
 
+use super::disk_tier::{self, DiskTier};
 use anyhow::{Context, Result, ensure};
 use bytes::Bytes;
 use std::{
@@ -20,8 +21,12 @@ use tollgate_engine::{
     call::PartitionId,
     partition::{PartitionState, PositionedSnapshot},
 };
+use tollgate_lsm::Tree;
 use tollgate_schema::{catalog::Catalog, ddl, fingerprint::LegacyCatalogs};
-use tollgate_storage::Store;
+use tollgate_storage::{Store, tier::Flush};
+
+/// Maximum size of the data files of one partition that recovery verifies in full.
+const VERIFIED_BYTES_MAX: u64 = 16 << 20;
 
 /// The snapshot directory and the context needed to read its files.
 #[derive(Clone)]
@@ -32,9 +37,22 @@ pub struct SnapshotDirectory {
     pub database: DatabaseId,
     /// Catalogs for old files that do not contain their own.
     pub legacy: Arc<LegacyCatalogs>,
+    /// The data files in the directory.
+    pub tier: Arc<DiskTier>,
 }
 
 impl SnapshotDirectory {
+    /// Returns the directory at `path`. `memory_limit_bytes` is the value of `limits.memory_bytes`.
+    pub fn open(
+        path: PathBuf,
+        database: DatabaseId,
+        legacy: Arc<LegacyCatalogs>,
+        memory_limit_bytes: u64,
+    ) -> SnapshotDirectory {
+        let tier = DiskTier::open(&path, memory_limit_bytes);
+        SnapshotDirectory { disk: tier.files.disk.clone(), path, database, legacy, tier }
+    }
+
     /// Loads the latest usable snapshot of a partition.
     ///
     /// A corrupt snapshot is counted in `skipped`, and the previous one is used instead. The WAL still has
@@ -61,12 +79,56 @@ impl SnapshotDirectory {
             let newest = snapshot::open_latest(&*self.disk, &self.path, u32::from(partition), below)?;
             newest.invalid.iter().for_each(|invalid| skip(invalid));
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
-            match load(&snapshot, self.catalog_of(&snapshot)?) {
-                Ok(state) => return Ok(Some((state, snapshot.head))),
+            let catalog = self.catalog_of(&snapshot)?;
+            match self.verify_new_files(&snapshot.head).and_then(|()| self.load(&snapshot, catalog)) {
+                Ok((state, tree)) => {
+                    self.tier.set_tree(partition, tree);
+                    return Ok(Some((state, snapshot.head)));
+                }
+                Err(error) if is_environmental(&error) => {
+                    return Err(error.context(format!(
+                        "cannot open the data files in {}, which must be writable, have free space and \
+                         support hard links",
+                        self.path.display()
+                    )));
+                }
                 Err(error) => skip(&format_args!("{error:#}")),
             }
             below = snapshot.head.meta.index;
         }
+    }
+
+    /// Verifies the newest of the data files that the previous snapshot does not need, because falling back
+    /// to it repairs them. Corruption in other files is detected when they are read.
+    fn verify_new_files(&self, head: &SnapshotHeader) -> Result<()> {
+        if head.files.is_empty() {
+            return Ok(());
+        }
+        let previous = self.newest_below(head.group, head.meta.index)?;
+        let shared = previous.and_then(|name| self.tier.files_of(&name).ok()).unwrap_or_default();
+        let mut budget = VERIFIED_BYTES_MAX;
+        for &file in head.files.iter().rev() {
+            if file.bytes <= budget && shared.iter().all(|other| other.id != file.id) {
+                budget -= file.bytes;
+                disk_tier::verify_file(&*self.disk, &self.tier.files.path(head.group, file.id), file)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn load(
+        &self,
+        snapshot: &Snapshot,
+        catalog: Arc<Catalog>,
+    ) -> Result<(PartitionState, Option<Arc<dyn Tree>>)> {
+        let Snapshot { head, sections, path, .. } = snapshot;
+        let tree = self.tier.open_tree(head)?;
+        let view = tree.as_ref().map(|tree| tree.view()).transpose()?;
+        let sections = sections.iter().map(|section| (section.kind, section.data.clone()));
+        let store = Store::load_tiered(catalog, sections, view.map(|view| (view, self.tier.cache.clone())));
+        let store = store.with_context(|| path.display().to_string())?;
+        let SnapshotMeta { index, term, .. } = head.meta;
+        Ok((PartitionState { store, position: Position { term, index }, timestamp_us: head.state_us }, tree))
     }
 
     /// Returns the catalog of a snapshot. An error means that the file is intact but does not match this
@@ -84,13 +146,27 @@ impl SnapshotDirectory {
 
     /// Writes a read snapshot to a file, atomically and durably. `members` is the cluster membership at its
     /// log position.
-    pub(super) fn write(
+    pub fn write(
         &self,
         view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
         pace: &mut WriteThrottle<'_>,
     ) -> Result<Snapshot> {
+        let flush = self.tier.flush(view.partition, &view.rows, pace)?;
+        self.write_flushed(view, flush.as_ref(), members, created_us, pace)
+    }
+
+    /// Takes a checkpoint of the partition's tree, and writes the snapshot file that lists it.
+    fn write_flushed(
+        &self,
+        view: PositionedSnapshot,
+        flush: Option<&Flush>,
+        members: Membership,
+        created_us: i64,
+        pace: &mut WriteThrottle<'_>,
+    ) -> Result<Snapshot> {
+        let files = self.tier.tree(view.partition).map_or(Ok(Vec::new()), |tree| tree.checkpoint())?;
         let Position { index, term } = view.position;
         let index = index + u64::from(PlantedBug::SnapshotBeyondRows.is_planted());
         let head = SnapshotHeader {
@@ -100,12 +176,14 @@ impl SnapshotDirectory {
             created_us,
             state_us: view.timestamp_us,
             manifest: Bytes::from(manifest(view.rows.catalog())),
+            files,
         };
         let mut writer = SnapshotWriter::create(self.disk.clone(), &self.path, &head, pace)?;
-        view.rows.write(&mut |kind, section| {
-            writer.section(kind)?;
-            writer.write(section)
-        })?;
+        let mut sink = |kind, section: &[u8]| writer.section(kind).and_then(|()| writer.write(section));
+        match flush {
+            Some(flush) => view.rows.write_flushed(flush, &mut sink)?,
+            None => view.rows.write(&mut sink)?,
+        }
         // Frees the old versions of pages that the executor has modified since the snapshot.
         drop(view.rows);
         Ok(writer.finish()?)
@@ -113,19 +191,23 @@ impl SnapshotDirectory {
 
     /// Returns the name of a partition's latest snapshot file, without verifying the file.
     pub fn newest_name(&self, partition: PartitionId) -> Result<String> {
-        let is_match = |name: &String| {
-            snapshot::parse_file_name(name).is_some_and(|(group, _)| group == u32::from(partition))
-        };
-        let newest = self.disk.list(&self.path)?.into_iter().rfind(is_match);
+        let newest = self.newest_below(partition.into(), u64::MAX)?;
         newest.with_context(|| format!("there is no snapshot of partition {partition}"))
+    }
+
+    fn newest_below(&self, partition: u32, below: u64) -> Result<Option<String>> {
+        let is_match = |name: &String| {
+            snapshot::parse_file_name(name).is_some_and(|(group, index)| group == partition && index < below)
+        };
+        Ok(self.disk.list(&self.path)?.into_iter().rfind(is_match))
     }
 }
 
-fn load(snapshot: &Snapshot, catalog: Arc<Catalog>) -> Result<PartitionState> {
-    let sections = snapshot.sections.iter().map(|section| (section.kind, section.data.clone()));
-    let store = Store::load(catalog, sections).with_context(|| snapshot.path.display().to_string())?;
-    let SnapshotMeta { index, term, .. } = snapshot.head.meta;
-    Ok(PartitionState { store, position: Position { term, index }, timestamp_us: snapshot.head.state_us })
+/// Returns whether an error is due to permissions or resources, and so does not indicate corruption.
+fn is_environmental(error: &anyhow::Error) -> bool {
+    use std::io::ErrorKind::{PermissionDenied, QuotaExceeded, ReadOnlyFilesystem, StorageFull, Unsupported};
+    let kind = error.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    matches!(kind, Some(PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull | Unsupported))
 }
 
 /// Encodes a snapshot manifest: the catalog's fingerprint followed by its canonical DDL. Early versions wrote
@@ -166,23 +248,31 @@ impl SnapshotFiles {
 
     /// Writes and retains a snapshot, and returns the file size in bytes. Writes nothing and returns 0 if the
     /// log has no entries yet, or if a newer snapshot was received from another node.
+    ///
+    /// If rows were flushed, `install` must pass the flush to the partition's store, whatever the result.
     pub fn write(
         &mut self,
         view: PositionedSnapshot,
         members: Membership,
         created_us: i64,
         pace: &mut WriteThrottle<'_>,
+        install: impl FnOnce(Flush),
     ) -> Result<u64> {
         if view.position.index <= FOUNDING_INDEX || view.position.index < self.newest_index(view.partition) {
             return Ok(0);
         }
-        let written = self.directory.write(view, members, created_us, pace)?;
+        let flush = self.directory.tier.flush(view.partition, &view.rows, pace)?;
+        let written = self.directory.write_flushed(view, flush.as_ref(), members, created_us, pace);
+        if let Some(flush) = flush {
+            install(flush);
+        }
+        let written = written?;
         self.retain(&written.head)?;
         Ok(written.file_bytes)
     }
 
     /// Verifies and retains a snapshot received from another node, and returns its state. The file must
-    /// already be durable, and at or after `index`.
+    /// be at or after `index`. It and its data files must already be durable.
     pub fn adopt(&mut self, partition: PartitionId, index: u64, file: &Path) -> Result<PartitionState> {
         let SnapshotDirectory { disk, path, .. } = &self.directory;
         let snapshot = snapshot::open_file(&**disk, file)?;
@@ -191,9 +281,10 @@ impl SnapshotFiles {
             head.group == u32::from(partition) && head.meta.index >= index,
             "the received snapshot does not match the offer"
         );
-        let state = load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
+        let (state, tree) = self.directory.load(&snapshot, self.directory.catalog_of(&snapshot)?)?;
         disk.rename(file, &path.join(snapshot::file_name(head.group, head.meta.index)))?;
         disk.sync_dir(path)?;
+        self.directory.tier.adopt(partition, tree);
         // Only log errors after the rename. Returning one would leave the partition's in-memory state older
         // than its snapshot file.
         if let Err(error) = self.retain(head) {

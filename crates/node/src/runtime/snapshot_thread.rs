@@ -1,18 +1,22 @@
-//! The snapshot thread, which writes partition snapshots when the WAL has grown enough or on request.
+//! The snapshot thread, which writes partition snapshots when the WAL has grown enough, when rows must leave
+//! `memory`, or on request.
 //!
 //! It works from copy-on-write read snapshots, so the executors keep running. Afterward, the WAL is truncated
 //! up to the previous snapshot. The thread also installs snapshots from other nodes, preallocates WAL
 //! segments, and purges deleted rows from disk (see `scrub`).
 
 mod compaction;
+mod memory;
 mod scrub;
 mod spares;
 
+pub(super) use compaction::log_reserve_bytes;
+
 use super::{
-    executor::{Input, LogNotification},
+    backpressure::Backpressure,
+    disk_tier::{DiskTier, compactor},
     executors::{Executors, READ_SNAPSHOT_TIMEOUT},
     log_thread,
-    mailbox::RunOn,
     replication::Replication,
     snapshot_files::SnapshotFiles,
     status_board::StatusBoard,
@@ -22,6 +26,7 @@ use anyhow::{Context, Result};
 use crossbeam::channel::{Receiver, RecvTimeoutError, Sender};
 use serde::Serialize;
 use std::{
+    collections::BTreeSet,
     io,
     path::{Path, PathBuf},
     sync::Arc,
@@ -32,6 +37,7 @@ use tokio::sync::oneshot;
 use tollgate_cluster::{consensus::Consensus, log::SegmentPreallocator, snapshot};
 use tollgate_config::{Config, Durability, SnapshotConfig};
 use tollgate_engine::{call::PartitionId, engine::Freshness, partition::PositionedSnapshot};
+use tollgate_schema::catalog::TableId;
 use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority, usage};
 
 /// A request to the snapshot thread.
@@ -48,6 +54,8 @@ pub enum Request {
         file: PathBuf,
         outcome: oneshot::Sender<Result<()>>,
     },
+    /// Takes a snapshot if memory is short.
+    CheckMemory,
     Stop,
 }
 
@@ -63,6 +71,8 @@ pub struct SnapshotThread {
     requests: Sender<Request>,
     stop: Arc<StopSignal>,
     thread: JoinHandle<()>,
+    compaction_thread: JoinHandle<()>,
+    tier: Arc<DiskTier>,
 }
 
 /// The dependencies of the snapshot thread.
@@ -72,6 +82,9 @@ pub struct SnapshotSource {
     pub board: Arc<StatusBoard>,
     pub replication: Replication,
     pub spares: SegmentPreallocator,
+    pub backpressure: Arc<Backpressure>,
+    /// Returns the tables whose rows should move to disk.
+    pub tiered_tables: Box<dyn Fn() -> BTreeSet<TableId> + Send>,
 }
 
 /// A tracker for the amount of WAL that no snapshot covers.
@@ -109,12 +122,25 @@ struct Snapshots {
     seal: Option<scrub::Seal>,
     /// The largest size of the tables since the last compaction.
     peak_row_bytes: u64,
+    compactor: Sender<compactor::Request>,
+    /// The progress of the scrub through the data files.
+    purge: Option<scrub::Purge>,
+    memory: memory::MemoryState,
+    /// The total input of finished compactions at the start of each of the last two snapshots, oldest first.
+    replaced_bytes: [u64; 2],
+    /// The size of the last snapshot without its data files, and the time at which it finished.
+    last: Option<(u64, Instant)>,
+    /// The earliest time of the next automatic snapshot, if the last one failed.
+    retry_at: Option<Instant>,
 }
 
 /// Interval between checks of WAL growth.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The delay after a failed scrub.
+/// The delay after a failed snapshot.
+const SNAPSHOT_RETRY: Duration = Duration::from_secs(1);
+
+/// The delay after a failed scrub. It doubles with each further failure, up to six times.
 const SCRUB_RETRY: Duration = Duration::from_secs(5);
 
 impl SnapshotThread {
@@ -133,20 +159,22 @@ impl SnapshotThread {
             consensus.record_scrub(scrub);
         });
         let stop = Arc::new(StopSignal::default());
-        let mut snapshots =
-            Snapshots { source, stop: stop.clone(), files, growth, seal: None, peak_row_bytes: 0 };
+        let tier = files.directory.tier.clone();
+        let (compactor, compaction_thread) = compactor::start(tier.clone())?;
+        source.backpressure.snapshot_thread.get_or_init(|| sender.clone());
+        let mut snapshots = Snapshots::new(source, stop.clone(), files, growth, compactor);
         let thread = spawn("snapshot", move || {
-            lower_priority();
             snapshots.run(&requests);
             Ok(())
         })?;
-        Ok(SnapshotThread { requests: sender, stop, thread })
+        Ok(SnapshotThread { requests: sender, stop, thread, compaction_thread, tier })
     }
 
     /// Signals the thread to stop. A snapshot in progress is aborted, which is safe because the WAL has all
     /// changes.
     pub fn request_stop(&self) {
         self.stop.stop();
+        self.tier.stop();
         let _ = self.requests.send(Request::Stop);
     }
 
@@ -154,12 +182,37 @@ impl SnapshotThread {
     pub fn stop(self, deadline: Instant) {
         self.request_stop();
         join(self.thread, deadline);
+        join(self.compaction_thread, deadline);
     }
 }
 
 impl Snapshots {
+    fn new(
+        source: SnapshotSource,
+        stop: Arc<StopSignal>,
+        files: SnapshotFiles,
+        growth: LogGrowth,
+        compactor: Sender<compactor::Request>,
+    ) -> Snapshots {
+        Snapshots {
+            source,
+            stop,
+            files,
+            growth,
+            compactor,
+            seal: None,
+            peak_row_bytes: 0,
+            purge: None,
+            memory: memory::MemoryState::default(),
+            replaced_bytes: [0; 2],
+            last: None,
+            retry_at: None,
+        }
+    }
+
     fn run(&mut self, requests: &Receiver<Request>) {
-        let (mut spare, mut next_scrub) = (None, clock::now());
+        let (mut spare, mut next_scrub, mut scrub_failures) = (None, clock::now(), 0);
+        self.balance_memory();
         loop {
             let before_bytes = self.appended_bytes();
             match requests.recv_timeout(if spare.is_some() { spares::FILL_EVERY } else { CHECK_INTERVAL }) {
@@ -175,23 +228,41 @@ impl Snapshots {
                 Ok(Request::Adopt { partition, index, file, outcome }) => {
                     let _ = outcome.send(self.adopt(partition, index, &file));
                 }
-                Err(RecvTimeoutError::Timeout) => {
-                    let uncovered_bytes = self.growth.uncovered_bytes(self.appended_bytes());
-                    let is_due = uncovered_bytes > self.source.config.snapshot.log_bytes
-                        || self.source.replication.read(Consensus::needs_snapshots);
-                    if is_due && self.take().is_err() && !self.stop.is_stopped() {
+                Ok(Request::CheckMemory) | Err(RecvTimeoutError::Timeout) => {
+                    self.balance_memory();
+                    if self.is_due() && self.take().is_err() && !self.stop.is_stopped() {
                         tracing::warn!("the log will keep growing until a snapshot succeeds");
                     }
+                    self.collect_garbage();
                     self.compact_if_disk_low();
-                    if clock::now() >= next_scrub
-                        && let Err(error) = self.scrub()
-                    {
-                        tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");
-                        next_scrub = clock::now() + SCRUB_RETRY;
+                    if clock::now() >= next_scrub {
+                        if let Err(error) = self.scrub() {
+                            tracing::warn!("cannot purge deleted rows from this node's files: {error:#}");
+                            next_scrub = clock::now() + SCRUB_RETRY * (1 << scrub_failures.min(6));
+                            scrub_failures += 1;
+                        } else if self.seal.is_none() {
+                            scrub_failures = 0;
+                        }
                     }
                 }
             }
             spare = self.make_spares(spare, before_bytes, clock::now() + spares::FILL_TIME_SLICE);
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let uncovered_bytes = self.growth.uncovered_bytes(self.appended_bytes());
+        let is_wanted = uncovered_bytes > self.source.config.snapshot.log_bytes
+            || self.memory.is_short && self.memory.can_shrink()
+            || self.memory.has_unbuilt_indexes()
+            || self.has_space_to_reclaim()
+            || self.source.replication.read(Consensus::needs_snapshots);
+        is_wanted && self.retry_at.is_none_or(|at| clock::now() >= at)
+    }
+
+    fn collect_garbage(&self) {
+        if let Err(error) = self.files.directory.tier.collect_garbage() {
+            tracing::warn!("cannot remove unused data files: {error}");
         }
     }
 
@@ -202,6 +273,11 @@ impl Snapshots {
         free_bytes.saturating_sub(usage::disk_resume_bytes(config.limits.disk_free_bytes)) > bytes
     }
 
+    /// Returns whether a snapshot would have a later log position than the last one.
+    fn has_new_entries(&self) -> bool {
+        self.source.replication.read(Consensus::committed_and_last_index).0 > self.files.newest_index(0)
+    }
+
     fn appended_bytes(&self) -> u64 {
         self.source.board.log.lock().stats.appended_bytes
     }
@@ -210,10 +286,22 @@ impl Snapshots {
         self.source.board.snapshots.lock().running = true;
         let started = clock::now();
         let appended_bytes = self.appended_bytes();
-        let outcome = self.write_all();
-        if outcome.is_ok() {
+        self.balance_memory();
+        let tier = self.files.directory.tier.clone();
+        let (before, replaced_bytes) = (tier.stats(), tier.replaced_bytes());
+        // A thread cannot raise its priority again, so snapshots that are not urgent get their own thread.
+        let outcome =
+            if self.memory.is_urgent() { self.write_all() } else { at_low_priority(|| self.write_all()) };
+        self.retry_at = outcome.is_err().then(|| clock::now() + SNAPSHOT_RETRY);
+        if let Ok(bytes) = outcome {
             self.growth.mark_snapshot(appended_bytes);
+            self.replaced_bytes = [self.replaced_bytes[1], replaced_bytes];
+            self.last = Some((bytes, clock::now()));
         }
+        let flushed_bytes = tier.stats().flushed_bytes - before.flushed_bytes;
+        let outcome = outcome.map(|bytes| bytes + flushed_bytes);
+        self.collect_garbage();
+        self.rebalance_after_snapshot(flushed_bytes > 0);
         let mut stats = self.source.board.snapshots.lock();
         stats.running = false;
         match &outcome {
@@ -245,15 +333,16 @@ impl Snapshots {
             let view = self.source.executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT)?;
             bytes += self.write_one(view)?;
         }
+        // This fails only at shutdown.
+        let _ = self.compactor.send(compactor::Request::Check);
         self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(bytes)
     }
 
     fn adopt(&mut self, partition: PartitionId, index: u64, file: &Path) -> Result<()> {
+        self.repeat_purge(file)?;
         let state = Box::new(self.files.adopt(partition, index, file)?);
-        let executors = &self.source.executors;
-        executors.mailboxes()[executors.owner_of(partition)]
-            .notify(LogNotification::Snapshot(partition, state), RunOn::Owner);
+        self.source.executors.install(partition, state);
         self.source.replication.change(|consensus| self.files.report(consensus));
         Ok(())
     }
@@ -264,9 +353,17 @@ impl Snapshots {
         let members =
             self.source.replication.read(|consensus| consensus.members_at(view.position.index).clone());
         let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
-        let mut step =
-            |bytes| compaction::check_log_reserve(&self.source.config).and_then(|()| pace.spend(bytes));
-        self.files.write(view, members, clock::wall_us(), &mut step)
+        let (source, is_urgent, partition) = (&self.source, self.memory.is_urgent(), view.partition);
+        let mut step = |bytes| {
+            compaction::check_log_reserve(&source.config)?;
+            // Delaying a flush under memory pressure would delay writes more than the flush does.
+            pace.spend(if is_urgent || source.backpressure.is_active() { 0 } else { bytes })
+        };
+        self.files.write(view, members, clock::wall_us(), &mut step, |flush| {
+            if let Err(error) = memory::install(&source.executors, partition, flush) {
+                tracing::debug!(partition, "flushed rows will leave memory later: {error:#}");
+            }
+        })
     }
 
     /// Syncs the WAL before a snapshot is written (invariant 24). With async durability, a power failure
@@ -289,15 +386,20 @@ impl Snapshots {
         if self.files.newest_index(partition) != view.position.index {
             return Ok(view);
         }
-        self.send_to_owner(partition, Input::Advance { partition })?;
+        self.source.executors.advance(partition)?;
         // A follower cannot advance the log, so it rewrites the same snapshot.
         Ok(self.source.executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT).unwrap_or(view))
     }
+}
 
-    fn send_to_owner(&self, partition: u16, input: Input) -> Result<()> {
-        let executors = &self.source.executors;
-        executors.send(executors.owner_of(partition), input).context("the executor has stopped")
-    }
+fn at_low_priority<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("snapshot".into()).spawn_scoped(scope, || {
+            lower_priority();
+            work()
+        });
+        thread?.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    })
 }
 
 /// A limit on the write rate, which keeps the log's sync latency low.
@@ -368,25 +470,15 @@ mod tests {
             config: Arc::new(Config { partitions: 1, ..config }),
             executors,
             board: Arc::default(),
+            backpressure: Arc::default(),
+            tiered_tables: Box::new(BTreeSet::new),
         };
         let directory = SnapshotDirectory {
             disk: disk.clone(),
-            path: DIRECTORY.into(),
-            database: Default::default(),
-            legacy: Arc::default(),
+            ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), Arc::default(), 0)
         };
         let files = SnapshotFiles::new(directory, vec![None]);
-        (
-            Snapshots {
-                source,
-                stop: Arc::default(),
-                files,
-                growth: LogGrowth::new(0),
-                seal: None,
-                peak_row_bytes: 0,
-            },
-            requests,
-        )
+        (Snapshots::new(source, Arc::default(), files, LogGrowth::new(0), bounded(0).0), requests)
     }
 
     fn config_with_disk_reserve(bytes: u64) -> Config {

@@ -1,30 +1,22 @@
-//! Metrics published by the node's threads. Each thread has its own slot, so readers never need an executor's
-//! lock.
+//! Metrics published by the node's threads. Readers never need the lock of the scheduler or a partition.
 
 use parking_lot::Mutex;
 use serde::Serialize;
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 use tollgate_cluster::log::LogStats;
-use tollgate_engine::{counters::Counters, engine::Engine, expiry::ExpiryCounts};
+use tollgate_engine::{counters::Counters, expiry::ExpiryCounts, partition::Partition};
 use tollgate_storage::TableMemory;
 use tollgate_sys::throttle::Throttle;
 
-/// The latest metrics of each executor and background thread.
+/// The latest metrics of each partition and background thread.
 #[derive(Debug, Default)]
 pub struct StatusBoard {
-    /// Indexed by executor.
-    executors: Vec<Mutex<ExecutorMetrics>>,
+    counters: Mutex<Counters>,
+    partitions: Mutex<BTreeMap<u16, PartitionMetrics>>,
     pub log: Mutex<LogMetrics>,
     pub snapshots: Mutex<SnapshotMetrics>,
     pub recovery: Mutex<RecoveryMetrics>,
-}
-
-/// The metrics that an executor publishes every tick.
-#[derive(Clone, Debug, Default)]
-struct ExecutorMetrics {
-    counters: Counters,
-    partitions: Vec<PartitionMetrics>,
-    last_timestamp_us: i64,
+    pub disk_tier: Mutex<super::disk_tier::DiskTierStats>,
 }
 
 /// The state and resource use of one partition.
@@ -33,6 +25,7 @@ pub struct PartitionMetrics {
     pub partition: u16,
     pub leads: bool,
     pub applied_index: u64,
+    pub last_timestamp_us: i64,
     /// Memory use per table. It is refreshed only about once per second, because that traverses the tables.
     pub memory: Vec<TableMemory>,
     /// First and next offset of each stream, by table.
@@ -94,39 +87,29 @@ impl StatusBoard {
         Throttle::new(move || board.log.lock().syncs)
     }
 
-    pub fn new(executors: usize) -> StatusBoard {
-        StatusBoard { executors: (0..executors).map(|_| Mutex::default()).collect(), ..Default::default() }
-    }
-
-    /// Publishes an executor's metrics. Memory use and stream offsets are updated only if `with_memory` is
+    /// Publishes a partition's metrics. Memory use and stream offsets are updated only if `with_memory` is
     /// set.
-    pub fn publish(&self, executor: usize, engine: &Engine, with_memory: bool) {
-        let mut metrics = self.executors[executor].lock();
-        metrics.counters.clone_from(&engine.counters);
-        for partition in engine.partitions() {
-            metrics.last_timestamp_us = metrics.last_timestamp_us.max(partition.last_timestamp_us());
-            let index = metrics.partitions.iter().position(|p| p.partition == partition.id);
-            let index = index.unwrap_or_else(|| {
-                metrics
-                    .partitions
-                    .push(PartitionMetrics { partition: partition.id, ..PartitionMetrics::default() });
-                metrics.partitions.len() - 1
-            });
-            let entry = &mut metrics.partitions[index];
-            entry.leads = partition.is_serving();
-            entry.applied_index = partition.applied_index();
-            entry.expired.clear();
-            entry.expired.extend(partition.expired());
-            if with_memory {
-                entry.memory = partition.store().memory();
-                entry.streams = partition.streams();
-            }
+    pub fn publish(&self, partition: &Partition, with_memory: bool) {
+        let measured = with_memory.then(|| (partition.store().memory(), partition.streams()));
+        let mut partitions = self.partitions.lock();
+        let entry = partitions.entry(partition.id).or_default();
+        entry.partition = partition.id;
+        entry.leads = partition.is_serving();
+        entry.applied_index = partition.applied_index();
+        entry.last_timestamp_us = entry.last_timestamp_us.max(partition.last_timestamp_us());
+        entry.expired.clear();
+        entry.expired.extend(partition.expired());
+        if let Some(measured) = measured {
+            (entry.memory, entry.streams) = measured;
         }
     }
 
-    /// Returns the counters of each executor.
-    pub fn counters(&self) -> Vec<Counters> {
-        self.executors.iter().map(|metrics| metrics.lock().counters.clone()).collect()
+    pub(super) fn publish_counters(&self, counters: &Counters) {
+        self.counters.lock().clone_from(counters);
+    }
+
+    pub fn counters(&self) -> Counters {
+        self.counters.lock().clone()
     }
 
     /// Returns the roles of all partitions, in partition order.
@@ -136,25 +119,17 @@ impl StatusBoard {
             leads: metrics.leads,
             applied_index: metrics.applied_index,
         };
-        let mut all = Vec::new();
-        for executor in &self.executors {
-            all.extend(executor.lock().partitions.iter().map(role));
-        }
-        all.sort_by_key(|role| role.partition);
-        all
+        self.partitions.lock().values().map(role).collect()
     }
 
     /// Returns the time of the latest transaction in any partition.
     pub fn last_timestamp_us(&self) -> i64 {
-        self.executors.iter().map(|metrics| metrics.lock().last_timestamp_us).max().unwrap_or(0)
+        self.partitions.lock().values().map(|metrics| metrics.last_timestamp_us).max().unwrap_or(0)
     }
 
     /// Sums a measure over the tables of all partitions.
     pub fn sum_tables(&self, measure: impl Fn(&TableMemory) -> u64) -> u64 {
-        let sum = |metrics: &ExecutorMetrics| {
-            metrics.partitions.iter().flat_map(|it| &it.memory).map(&measure).sum::<u64>()
-        };
-        self.executors.iter().map(|metrics| sum(&metrics.lock())).sum()
+        self.partitions.lock().values().flat_map(|it| &it.memory).map(measure).sum()
     }
 
     /// Returns the memory that rows occupy, without indexes and free slots.
@@ -164,9 +139,6 @@ impl StatusBoard {
 
     /// Returns the metrics of all partitions, in partition order.
     pub fn partitions(&self) -> Vec<PartitionMetrics> {
-        let mut all: Vec<_> =
-            self.executors.iter().flat_map(|metrics| metrics.lock().partitions.clone()).collect();
-        all.sort_by_key(|p| p.partition);
-        all
+        self.partitions.lock().values().cloned().collect()
     }
 }

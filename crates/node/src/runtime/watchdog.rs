@@ -208,7 +208,7 @@ impl Watchdog {
         let procedure = &called.name;
         let scope = match call.partition {
             Some(partition) => format!("partition {partition}"),
-            None => "all partitions".to_string(),
+            None => "all partitions that it uses".to_string(),
         };
         let limit = self.limit_of(called).unwrap_or_default();
         match notice(escalation, procedure, &scope, limit) {

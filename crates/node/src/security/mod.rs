@@ -319,11 +319,7 @@ impl Security {
 
     /// Like `refresh`, but first waits until partition 0 has applied `copy.index`.
     pub async fn refresh_from(&self, copy: LocalCopy) -> Result<(), ExecutorStopped> {
-        self.executors
-            .wait_for(move |engine| {
-                engine.partition(0).is_none_or(|first| first.applied_index() >= copy.index)
-            })
-            .await?;
+        self.executors.wait_for(move |engine| engine.committed_index() >= copy.index).await?;
         self.refresh().await;
         Ok(())
     }
@@ -494,7 +490,7 @@ impl Security {
         }
         let follow = async {
             loop {
-                self.executors.mailboxes()[self.executors.owner_of(0)].wait_for_activity().await;
+                self.executors.mailbox().wait_for_activity().await;
                 tokio::time::sleep(REFRESH_EVERY).await;
                 self.refresh().await;
             }

@@ -61,6 +61,7 @@ fn snapshot_from_another_node_is_rejected() {
         created_us: 0,
         state_us,
         manifest: Bytes::new(),
+        files: Vec::new(),
     };
     // Block 4 has timestamp 1,020. Reads may advance the snapshot's timestamp as far as that of the next
     // block.

@@ -1,11 +1,11 @@
-//! WAL compaction for a node that is low on disk space.
+//! Reclaiming disk space from the WAL and from replaced data files.
 //!
-//! Such a node rejects writes, so its WAL would never reach `snapshot.log_bytes`. It requests a
-//! [scrub](super::scrub) instead, which replaces both snapshots and removes old and spare WAL segments. This
-//! also works on a follower.
+//! A node that is low on space rejects writes, so its WAL would never reach `snapshot.log_bytes`. It requests
+//! a [scrub](super::scrub) instead, which replaces both snapshots and removes old and spare WAL segments.
+//! This also works on a follower.
 
 use super::Snapshots;
-use std::{fs, io};
+use std::{fs, io, time::Duration};
 use tollgate_cluster::consensus::Consensus;
 use tollgate_config::Config;
 use tollgate_sys::usage;
@@ -17,11 +17,27 @@ const GAIN_BYTES_MIN: u64 = 1 << 20;
 /// `limits.disk_free_bytes`.
 const LOG_RESERVE_BYTES_MAX: u64 = 256 << 20;
 
+/// Time without a snapshot after which one is taken only to release data files.
+const RECLAIM_DELAY: Duration = Duration::from_secs(3);
+
 impl Snapshots {
+    /// Returns whether compactions have replaced enough data files to justify a snapshot. The files remain
+    /// until neither retained snapshot lists them, and an idle node has no other reason to take one.
+    pub(super) fn has_space_to_reclaim(&self) -> bool {
+        let stats = *self.source.board.disk_tier.lock();
+        let (snapshot_bytes, is_recent) =
+            self.last.map_or((0, false), |(bytes, at)| (bytes, at.elapsed() < RECLAIM_DELAY));
+        let replaced_bytes = self.files.directory.tier.replaced_bytes() - self.replaced_bytes[0];
+        !is_recent
+            && self.memory.is_idle()
+            && replaced_bytes > GAIN_BYTES_MIN.max(stats.bytes / 8).max(4 * snapshot_bytes)
+            && (self.source.replication.leadership().leader_epoch.is_some() || self.has_new_entries())
+    }
+
     /// Starts a compaction if disk space is short and the log has grown or the tables have shrunk.
     pub(super) fn compact_if_disk_low(&mut self) {
         let source = &self.source;
-        let row_bytes = source.board.row_bytes();
+        let row_bytes = source.board.row_bytes() + source.board.sum_tables(|table| table.disk_bytes);
         self.peak_row_bytes = self.peak_row_bytes.max(row_bytes);
         let (scrub, (committed_index, _)) =
             source.replication.read(|consensus| (consensus.scrub(), consensus.committed_and_last_index()));
@@ -34,7 +50,7 @@ impl Snapshots {
         let files = fs::read_dir(source.config.data_dir.join("log")).into_iter().flatten().flatten();
         let log_bytes: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
         let deleted_bytes = self.peak_row_bytes - row_bytes;
-        if log_bytes + 2 * deleted_bytes >= GAIN_BYTES_MIN.max(row_bytes / 100) {
+        if log_bytes + 2 * deleted_bytes >= GAIN_BYTES_MIN.max(source.board.row_bytes() / 100) {
             tracing::warn!(
                 log_bytes,
                 deleted_bytes,
@@ -46,10 +62,15 @@ impl Snapshots {
     }
 }
 
+/// Returns the disk space that only the WAL may use, given `limits.disk_free_bytes`.
+pub(in crate::runtime) fn log_reserve_bytes(disk_free_bytes: u64) -> u64 {
+    LOG_RESERVE_BYTES_MAX.min(disk_free_bytes / 4)
+}
+
 /// Fails a snapshot before it fills the disk, because a failed log write would stop the node.
 pub(super) fn check_log_reserve(config: &Config) -> io::Result<()> {
     let free_bytes = usage::disk_free_bytes(&config.data_dir);
-    if free_bytes >= LOG_RESERVE_BYTES_MAX.min(config.limits.disk_free_bytes / 4) {
+    if free_bytes >= log_reserve_bytes(config.limits.disk_free_bytes) {
         return Ok(());
     }
     let text =

@@ -2,12 +2,23 @@
 //!
 //! The WAL switches to a new segment, and snapshots are taken until both retained ones cover the old
 //! segments. Normal truncation then removes those segments, so durability is never reduced.
+//!
+//! By then, the deletions have been flushed to the disk tier. Its trees are merged, and snapshots are taken
+//! until none lists a replaced data file.
 
 use super::Snapshots;
-use crate::runtime::{directory, executor::Input, log_thread};
+use crate::runtime::{directory, disk_tier::compactor, log_thread};
 use anyhow::{Context, Result};
-use std::path::Path;
-use tollgate_cluster::consensus::{Consensus, Scrub};
+use crossbeam::channel::Receiver;
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+};
+use tollgate_cluster::{
+    consensus::{Consensus, Scrub},
+    snapshot,
+};
 
 /// Stores the requested and completed scrub indexes, so that a scrub resumes after a restart.
 const FILE: &str = "scrub.json";
@@ -20,6 +31,16 @@ pub(super) struct Seal {
     segment: u64,
     /// Upper bound of the entry indexes in the old segments.
     last_index: u64,
+}
+
+/// The stage of a scrub in the disk tier.
+pub(super) enum Purge {
+    Merging(Receiver<io::Result<()>>),
+    /// Waiting for the removal of `files`, which snapshots up to `last_index` may list.
+    Removing {
+        files: BTreeSet<PathBuf>,
+        last_index: u64,
+    },
 }
 
 pub(super) fn read(data_dir: &Path) -> Result<Scrub> {
@@ -46,7 +67,7 @@ impl Snapshots {
             && replication.leadership().leader_epoch.is_some()
             && replication.read(is_any_scrubbing)
         {
-            self.send_to_owner(0, Input::Advance { partition: 0 })?;
+            self.source.executors.advance(0)?;
         }
         if scrub.done_index >= scrub.wanted_index || committed_index < scrub.wanted_index {
             return Ok(());
@@ -60,13 +81,68 @@ impl Snapshots {
         self.seal = Some(seal);
         self.source.spares.remove_discarded()?;
         if self.files.cut_index() < Some(seal.last_index) {
-            if committed_index >= seal.last_index && committed_index > self.files.newest_index(0) {
+            if committed_index >= seal.last_index && self.has_new_entries() {
                 self.take()?;
             }
-        } else if self.source.board.log.lock().stats.first_segment > seal.segment {
+        } else if self.source.board.log.lock().stats.first_segment > seal.segment
+            && self.purge_data_files()?
+        {
             self.save_scrub(Scrub { done_index: seal.wanted_index, ..scrub })?;
-            self.seal = None;
+            (self.seal, self.purge) = (None, None);
             tracing::info!("purged deleted rows from the log and the snapshots");
+        }
+        Ok(())
+    }
+
+    /// Advances the scrub of the disk tier by one step, and returns whether it is complete.
+    fn purge_data_files(&mut self) -> Result<bool> {
+        let tier = self.files.directory.tier.clone();
+        match &self.purge {
+            None if tier.stats().files == 0 && tier.obsolete_files()?.is_empty() => return Ok(true),
+            None => {
+                let (reply, outcome) = crossbeam::channel::bounded(1);
+                let sent = self.compactor.send(compactor::Request::Purge(reply));
+                sent.ok().context("the compaction thread has stopped")?;
+                self.purge = Some(Purge::Merging(outcome));
+            }
+            Some(Purge::Merging(outcome)) => {
+                let Ok(outcome) = outcome.try_recv() else { return Ok(false) };
+                self.purge = None;
+                if let Err(error) = outcome {
+                    // Start over, so that the next attempt includes the rows that are deleted meanwhile.
+                    self.seal = None;
+                    self.source.board.snapshots.lock().failed += 1;
+                    return Err(error.into());
+                }
+                tier.incoming.lock().clear();
+                let newest = (0..self.source.config.partitions).map(|id| self.files.newest_index(id));
+                let last_index = newest.max().unwrap_or(0);
+                self.purge = Some(Purge::Removing { files: tier.obsolete_files()?, last_index });
+            }
+            Some(Purge::Removing { files, .. }) if files.is_disjoint(&tier.obsolete_files()?) => {
+                tier.files.disk.sync_dir(&tier.files.directory)?;
+                return Ok(true);
+            }
+            Some(Purge::Removing { last_index, .. }) => {
+                if self.files.cut_index() <= Some(*last_index) && self.has_new_entries() {
+                    self.take()?;
+                }
+            }
+        }
+        Ok(false)
+    }
+
+    /// Prepares for adopting the snapshot `file`, whose data files the sender may not have purged yet. If
+    /// this node has finished a scrub that others are still running, it requests another one.
+    pub(super) fn repeat_purge(&mut self, file: &Path) -> Result<()> {
+        self.purge = None;
+        let scrub = self.source.replication.read(Consensus::scrub);
+        let others = self.source.replication.read(|consensus| consensus.unscrubbed_members(scrub.done_index));
+        if scrub.done_index >= scrub.wanted_index
+            && others.iter().any(|member| member.is_in_progress)
+            && !snapshot::read_header(&*self.files.directory.disk.open(file)?)?.files.is_empty()
+        {
+            self.save_scrub(Scrub { wanted_index: scrub.done_index + 1, ..scrub })?;
         }
         Ok(())
     }

@@ -63,6 +63,7 @@ impl Snapshots {
                 spare = Some(preallocator.begin()?);
             }
             let is_due = is_idle || pace.spent < FILL_RATE_FACTOR * (appended_bytes - counted_from);
+            let is_due = is_due && !self.source.backpressure.is_active();
             let Some(unfinished) = spare.take_if(|_| is_due && clock::now() < until) else {
                 return Ok(spare);
             };

@@ -1,0 +1,414 @@
+//! The node's disk tier: one LSM tree per partition, the caches, and the removal of unreferenced data files.
+//!
+//! The tier is local to the node and is never logged. The snapshot thread flushes rows into it, and the
+//! `compactor` merges its files.
+
+pub(super) mod compactor;
+mod scratch;
+
+use super::{executors::Executors, snapshot_thread::log_reserve_bytes, status_board::StatusBoard};
+use anyhow::{Result, ensure};
+use parking_lot::Mutex;
+use serde::Serialize;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{File, TryLockError},
+    io,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+use tollgate_cluster::{
+    disk::{RealDisk, WriteThrottle},
+    snapshot::{self, DataFile, SnapshotHeader},
+};
+use tollgate_engine::{call::PartitionId, partition::Partition};
+use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
+use tollgate_rules::{CompiledCatalog, Policies};
+use tollgate_schema::catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization};
+use tollgate_storage::{
+    ReadSnapshot, Store,
+    tier::{self, DiskError, DiskView, DiskWriter, Flush, FlushOptions, SegmentCache},
+};
+use tollgate_sys::{clock, usage};
+
+pub use tollgate_lsm::verify as verify_file;
+
+/// The first cluster version whose members can load snapshots with data files.
+pub const CLUSTER_VERSION: u32 = 4;
+
+/// The block cache may use one part in this many of the memory limit.
+const BLOCK_CACHE_DIVISOR: u64 = 32;
+/// Size of the entries that a flush writes between two calls to its throttle.
+const THROTTLE_STEP_BYTES: u64 = 256 << 10;
+/// Disk space beyond the reserve that a compaction step needs in order to start, unless the tree is smaller.
+const COMPACTION_BYTES: u64 = 1 << 30;
+
+/// The trees and caches of all partitions.
+pub struct DiskTier {
+    pub files: Arc<DataFiles>,
+    /// The cache of decoded history rows.
+    pub cache: Arc<SegmentCache>,
+    /// The effective value of `limits.memory_bytes`.
+    pub memory_limit_bytes: u64,
+    engine: Box<dyn Engine>,
+    limits: Arc<CompactionLimits>,
+    /// The trees of the partitions that have rows on disk.
+    trees: Mutex<BTreeMap<PartitionId, Arc<dyn Tree>>>,
+    /// The arguments of the last call to [`DiskTier::select`].
+    selection: Mutex<Option<(BTreeSet<TableId>, u64)>>,
+    /// Partitions that may have unreferenced files.
+    uncollected: Mutex<BTreeSet<u32>>,
+    /// The files of the snapshots that are being fetched. They are retained between attempts.
+    pub(crate) incoming: Mutex<BTreeMap<PartitionId, Vec<Lease>>>,
+}
+
+/// The conditions that postpone or abort compactions.
+#[derive(Default)]
+struct CompactionLimits {
+    /// The value of `limits.disk_free_bytes`.
+    disk_free_bytes: AtomicU64,
+    is_stopping: AtomicBool,
+}
+
+impl CompactionLimits {
+    /// Returns the free space at which a compaction is aborted. It is below the point where the node rejects
+    /// writes, because compaction is how deletions free space.
+    fn floor_bytes(&self) -> u64 {
+        2 * log_reserve_bytes(self.disk_free_bytes.load(Relaxed))
+    }
+}
+
+/// The size and activity of the disk tier. Counters are totals since startup.
+#[derive(Clone, Copy, Debug, Default, Serialize, utoipa::ToSchema)]
+pub struct DiskTierStats {
+    /// Size of the current data files.
+    pub bytes: u64,
+    pub files: u64,
+    /// Memory that the next snapshot can free.
+    pub unflushed_bytes: u64,
+    /// Memory used by the history cache and the block cache.
+    pub cache_bytes: u64,
+    pub cache_capacity_bytes: u64,
+    /// Reads that the history cache served.
+    pub cache_hits: u64,
+    pub cache_misses: u64,
+    pub flushed_bytes: u64,
+    pub compacted_bytes: u64,
+    /// Lookups and range scans in data files.
+    pub reads: u64,
+    pub read_errors: u64,
+    /// Time during which writes waited for a flush.
+    pub stalled_ms: u64,
+}
+
+/// Prevents the removal of data files from a snapshot directory until the result is dropped.
+pub fn pin_files(directory: &Path) -> io::Result<File> {
+    let lock = File::open(directory)?;
+    lock.lock_shared().map(|()| lock)
+}
+
+/// Returns the tables whose rows move to disk.
+pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId> {
+    let mut used = BTreeSet::new();
+    let storing = policies.iter().filter(|policy| policy.stores_decisions());
+    for policy in storing.flat_map(|policy| policy.with_follow_ups()) {
+        let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
+        used.extend(histories.map(|history| history.table).chain([policy.event.table]));
+    }
+    let is_wanted = |id: TableId| used.contains(&id) || catalog.table(id).tiered;
+    let is_tiered = |table: &TableDef, id| match (&table.kind, table.name.as_str()) {
+        (TableKind::Table(TableOrganization::History { .. }), _) => {
+            is_wanted(id) || table.copy_source().is_some_and(is_wanted)
+        }
+        (_, "TOLLGATE_DECISIONS" | "TOLLGATE_LABELS" | "TOLLGATE_REVIEWS") => !used.is_empty(),
+        _ => table.decision_ids_source().is_some(),
+    };
+    let tables = catalog.tables.iter().zip(0..);
+    tables
+        .filter(|&(table, id)| is_tiered(table, id) && tier::can_tier(catalog, id))
+        .map(|(_, id)| id)
+        .collect()
+}
+
+/// Rejects a change to the catalog `next` if it would load more rows from disk than the caches have room for.
+pub(crate) fn check_schema_change(
+    executors: &Executors,
+    board: &StatusBoard,
+    next: &Arc<Catalog>,
+) -> Result<()> {
+    let stats = *board.disk_tier.lock();
+    if stats.files == 0 {
+        return Ok(());
+    }
+    let (reply, sizes) = crossbeam::channel::unbounded();
+    for id in 0..executors.partitions() {
+        let (reply, next) = (reply.clone(), next.clone());
+        executors.visit(id, move |it: &mut Partition| _ = reply.send(it.store().bytes_to_load(&next)))?;
+    }
+    drop(reply);
+    let bytes: u64 = sizes.iter().sum();
+    ensure!(
+        bytes <= stats.cache_capacity_bytes,
+        "this change would load {} MiB of rows from disk back into memory, but only {} MiB are available; \
+         add a new column or table instead, delete rows, or raise limits.memory_bytes",
+        bytes >> 20,
+        stats.cache_capacity_bytes >> 20
+    );
+    Ok(())
+}
+
+impl DiskTier {
+    /// Creates the tier of a snapshot directory. `memory_limit_bytes` is the value of `limits.memory_bytes`.
+    pub fn open(directory: &Path, memory_limit_bytes: u64) -> Arc<DiskTier> {
+        let limit = usage::memory_max(usage::usage(directory), memory_limit_bytes);
+        let files = DataFiles::new(Arc::new(RealDisk), directory.into(), clock::entropy());
+        let limits = Arc::new(CompactionLimits::default());
+        let (shared, directory) = (limits.clone(), directory.to_owned());
+        let check = move || match shared.is_stopping.load(Relaxed) {
+            true => Err(io::Error::other("the node is shutting down")),
+            false => require_free(&directory, shared.floor_bytes()),
+        };
+        let engine = LsmEngine::new(files.clone(), limit / BLOCK_CACHE_DIVISOR, check);
+        Arc::new(DiskTier { limits, ..DiskTier::new(files, Box::new(engine), limit) })
+    }
+
+    /// Creates a tier that has no trees until snapshots are loaded or rows are flushed.
+    pub fn new(files: Arc<DataFiles>, engine: Box<dyn Engine>, memory_limit_bytes: u64) -> DiskTier {
+        let cache = SegmentCache::new(memory_limit_bytes / 8);
+        let (limits, trees, selection, uncollected, incoming) = Default::default();
+        DiskTier { files, cache, memory_limit_bytes, engine, limits, trees, selection, uncollected, incoming }
+    }
+
+    /// Makes flushes move those of `tables` that have at least `bytes_min`, instead of all [`tiered_tables`].
+    /// A table that already has rows on disk is always flushed.
+    pub fn select(&self, tables: BTreeSet<TableId>, bytes_min: u64) {
+        *self.selection.lock() = Some((tables, bytes_min));
+    }
+
+    /// Keeps compactions and temporary files from making the node reject writes. `disk_free_bytes` is the
+    /// value of `limits.disk_free_bytes`.
+    pub fn reserve_disk_space(&self, disk_free_bytes: u64) {
+        self.limits.disk_free_bytes.store(disk_free_bytes, Relaxed);
+    }
+
+    /// Aborts the compactions in progress, for shutdown.
+    pub(super) fn stop(&self) {
+        self.limits.is_stopping.store(true, Relaxed);
+    }
+
+    pub(super) fn tree(&self, partition: PartitionId) -> Option<Arc<dyn Tree>> {
+        self.trees.lock().get(&partition).cloned()
+    }
+
+    fn trees(&self) -> BTreeMap<PartitionId, Arc<dyn Tree>> {
+        self.trees.lock().clone()
+    }
+
+    /// Opens the tree of a snapshot, if it has one.
+    pub(super) fn open_tree(&self, head: &SnapshotHeader) -> io::Result<Option<Arc<dyn Tree>>> {
+        (!head.files.is_empty()).then(|| self.engine.open(head.group, &head.files)).transpose()
+    }
+
+    /// Replaces the tree that a partition is flushed to.
+    pub(super) fn set_tree(&self, partition: PartitionId, tree: Option<Arc<dyn Tree>>) {
+        match tree {
+            Some(tree) => self.trees.lock().insert(partition, tree),
+            None => self.trees.lock().remove(&partition),
+        };
+    }
+
+    /// Writes the changes of the tiered tables to the partition's tree. Returns `None` if the rows need no
+    /// tree. The caller should install the result in the partition's store before the next flush.
+    pub(super) fn flush(
+        &self,
+        partition: PartitionId,
+        rows: &ReadSnapshot,
+        throttle: &mut WriteThrottle<'_>,
+    ) -> Result<Option<Flush>> {
+        let (catalog, selection) = (rows.catalog(), self.selection.lock().clone());
+        let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
+            (tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies()), 0)
+        });
+        tables.retain(|&id| usize::from(id) < catalog.tables.len());
+        let options = FlushOptions { tables: &tables, bytes_min, cache: &self.cache };
+        self.uncollected.lock().insert(partition.into());
+        if !rows.needs_flush(options) {
+            self.set_tree(partition, None);
+            return Ok(None);
+        }
+        self.files.disk.create_dir(&self.files.directory)?;
+        let tree = self.tree(partition).map_or_else(|| self.engine.open(partition.into(), &[]), Ok)?;
+        self.set_tree(partition, Some(tree.clone()));
+        Ok(Some(rows.flush(options, &mut ThrottledWriter { tree: &*tree, throttle })?))
+    }
+
+    /// Moves rows to disk without writing a snapshot, for recovery and offline tools. The store must have no
+    /// uncommitted writes.
+    pub fn spill(&self, partition: PartitionId, store: &mut Store) -> Result<()> {
+        let flush = self.flush(partition, &store.freeze(), &mut |_| self.require_disk_space())?;
+        if let Some((flush, tree)) = flush.zip(self.tree(partition)) {
+            store.install(flush);
+            drop(store.take_replaced());
+            while self.compact(&*tree)? {}
+        }
+        Ok(())
+    }
+
+    /// Runs one step of compaction if the disk has room. Returns whether the tree changed.
+    fn compact(&self, tree: &dyn Tree) -> io::Result<bool> {
+        let needed_bytes = self.reserve_bytes().saturating_add(tree.size().live_bytes.min(COMPACTION_BYTES));
+        Ok(require_free(&self.files.directory, needed_bytes).is_ok() && tree.compact()?)
+    }
+
+    fn reserve_bytes(&self) -> u64 {
+        usage::disk_resume_bytes(self.limits.disk_free_bytes.load(Relaxed))
+    }
+
+    /// Fails if the disk has no space beyond the reserve.
+    pub(crate) fn require_disk_space(&self) -> io::Result<()> {
+        require_free(&self.files.directory, self.reserve_bytes())
+    }
+
+    /// Protects the files of a snapshot that is being fetched, and releases those of earlier attempts.
+    pub(crate) fn expect_files(&self, partition: PartitionId, files: &[DataFile]) {
+        let leases = files.iter().map(|file| self.files.lease(file.id)).collect();
+        self.incoming.lock().insert(partition, leases);
+        self.uncollected.lock().insert(partition.into());
+    }
+
+    /// Switches a partition to the tree of a snapshot from another node.
+    pub(super) fn adopt(&self, partition: PartitionId, tree: Option<Arc<dyn Tree>>) {
+        self.set_tree(partition, tree);
+        self.incoming.lock().remove(&partition);
+        self.uncollected.lock().insert(partition.into());
+    }
+
+    /// Removes the data files that no snapshot lists and no transfer uses. Must not be called while a
+    /// snapshot is being written or adopted.
+    pub fn collect_garbage(&self) -> io::Result<()> {
+        let partitions = std::mem::take(&mut *self.uncollected.lock());
+        if partitions.is_empty() {
+            return Ok(());
+        }
+        self.collect(&partitions).inspect_err(|_| self.uncollected.lock().extend(partitions))
+    }
+
+    /// Collects the garbage of some partitions, and marks those that need another attempt.
+    fn collect(&self, partitions: &BTreeSet<u32>) -> io::Result<()> {
+        let DataFiles { disk, directory, .. } = &*self.files;
+        let names = disk.list(directory)?;
+        let files = names.iter().filter_map(|name| snapshot::parse_data_file_name(name));
+        let mut garbage: BTreeSet<_> =
+            files.filter(|(partition, _)| partitions.contains(partition)).collect();
+        if garbage.is_empty() {
+            return Ok(());
+        }
+        // A pin that begins after this check finds only the snapshots in `names`.
+        let is_pinned =
+            File::open(directory).is_ok_and(|lock| matches!(lock.try_lock(), Err(TryLockError::WouldBlock)));
+        for name in names {
+            let parsed = snapshot::parse_file_name(&name);
+            let Some((partition, _)) = parsed.filter(|(id, _)| partitions.contains(id)) else { continue };
+            match self.files_of(&name) {
+                Ok(files) => files.iter().for_each(|file| _ = garbage.remove(&(partition, file.id))),
+                // The snapshot may need any of the files. If it is corrupt, the next one replaces it.
+                Err(_) => garbage.retain(|&(other, _)| other != partition),
+            }
+        }
+        if !garbage.is_empty() {
+            // A removed snapshot must not reappear after a crash without its files.
+            disk.sync_dir(directory)?;
+        }
+        for (partition, id) in garbage {
+            if is_pinned || !self.files.remove_unused(partition, id)? {
+                self.uncollected.lock().insert(partition);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the data files that the snapshot file `name` lists.
+    pub fn files_of(&self, name: &str) -> io::Result<Vec<DataFile>> {
+        Ok(snapshot::read_header(&*self.files.disk.open(&self.files.directory.join(name))?)?.files)
+    }
+
+    /// Returns the data files and working files that are not tables of a current tree.
+    pub(super) fn obsolete_files(&self) -> io::Result<BTreeSet<PathBuf>> {
+        let names = self.files.disk.list(&self.files.directory)?;
+        let names = names.iter().filter(|name| snapshot::parse_data_file_name(name).is_some());
+        let mut paths: BTreeSet<_> = names.map(|name| self.files.directory.join(name)).collect();
+        paths.extend(self.engine.working_files());
+        self.trees().values().flat_map(|tree| tree.paths()).for_each(|path| _ = paths.remove(&path));
+        Ok(paths)
+    }
+
+    /// Returns the total input size of the finished compactions.
+    pub(super) fn replaced_bytes(&self) -> u64 {
+        self.files.counters.replaced_bytes.load(Relaxed)
+    }
+
+    pub(super) fn block_cache_capacity(&self) -> u64 {
+        self.memory_limit_bytes / BLOCK_CACHE_DIVISOR
+    }
+
+    /// Returns the statistics, except for those about memory pressure, which the snapshot thread adds.
+    pub fn stats(&self) -> DiskTierStats {
+        let (cache, counters) = (self.cache.stats(), &self.files.counters);
+        let sizes: Vec<_> = self.trees().values().map(|tree| tree.size()).collect();
+        DiskTierStats {
+            bytes: sizes.iter().map(|size| size.bytes).sum(),
+            files: sizes.iter().map(|size| size.files).sum(),
+            cache_bytes: cache.bytes + self.engine.cached_bytes(),
+            cache_capacity_bytes: cache.capacity_bytes + self.block_cache_capacity(),
+            cache_hits: cache.hits,
+            cache_misses: cache.misses,
+            flushed_bytes: counters.flushed_bytes.load(Relaxed),
+            compacted_bytes: counters.compacted_bytes.load(Relaxed),
+            reads: counters.reads.load(Relaxed),
+            read_errors: counters.read_errors.load(Relaxed),
+            ..DiskTierStats::default()
+        }
+    }
+}
+
+fn require_free(directory: &Path, bytes: u64) -> io::Result<()> {
+    let free_bytes = usage::disk_free_bytes(directory);
+    if free_bytes >= bytes {
+        return Ok(());
+    }
+    let text = format!("writing data files needs {bytes} free bytes, but the disk has only {free_bytes}");
+    Err(io::Error::new(io::ErrorKind::StorageFull, text))
+}
+
+fn disk_error(error: io::Error) -> DiskError {
+    DiskError(error.to_string())
+}
+
+/// A writer that reports the uncompressed size of its entries to a throttle.
+struct ThrottledWriter<'a> {
+    tree: &'a dyn Tree,
+    throttle: &'a mut WriteThrottle<'a>,
+}
+
+impl DiskWriter for ThrottledWriter<'_> {
+    fn view(&mut self) -> Result<Arc<dyn DiskView>, DiskError> {
+        self.tree.view().map_err(disk_error)
+    }
+
+    fn write(&mut self, fill: Fill<'_>) -> Result<(), DiskError> {
+        let mut bytes = 0;
+        (self.throttle)(0).map_err(disk_error)?;
+        self.tree.write(&mut |put| {
+            fill(&mut |key, value| {
+                bytes += (key.len() + value.map_or(0, <[u8]>::len)) as u64;
+                if bytes >= THROTTLE_STEP_BYTES {
+                    (self.throttle)(std::mem::take(&mut bytes)).map_err(disk_error)?;
+                }
+                put(key, value)
+            })
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! The memory budget of the disk tier, and the installation of flushes, which frees memory.
+//!
+//! The memory that other data leaves below `limits.memory_bytes` is divided among the history cache,
+//! unflushed rows, and headroom for the rows that arrive during a flush.
+
+use super::Snapshots;
+use crate::runtime::{
+    disk_tier::DiskTierStats,
+    executors::{Executors, READ_SNAPSHOT_TIMEOUT},
+};
+use anyhow::Result;
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tollgate_engine::{call::PartitionId, engine::Freshness, partition::Partition};
+use tollgate_schema::catalog::TableId;
+use tollgate_storage::tier::Flush;
+use tollgate_sys::{allocator, clock, usage};
+
+/// Time to wait for the sizes of the partitions. One that is lent to a long call keeps its previous size.
+const MEASURE_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// The last measurement of the tiered tables.
+#[derive(Default)]
+pub(super) struct MemoryState {
+    tables: Arc<BTreeSet<TableId>>,
+    /// Indexed by partition.
+    unflushed_bytes: Vec<u64>,
+    /// The WAL's total size at each of the last two measurements. Followers apply entries after logging
+    /// them, so the sizes are final only if both are current.
+    measured_at: [Option<u64>; 2],
+    /// Whether the unflushed rows have used up their budget.
+    pub(super) is_short: bool,
+    /// The size of the tables after the last snapshot, if it found nothing to flush.
+    futile_bytes: Option<u64>,
+    /// Set by the executors, which may be too busy scanning to answer a measurement in time.
+    has_unbuilt_indexes: Arc<AtomicBool>,
+}
+
+impl MemoryState {
+    /// Returns whether lookups scan the disk, because no flush has built their index yet.
+    pub(super) fn has_unbuilt_indexes(&self) -> bool {
+        self.has_unbuilt_indexes.load(Relaxed)
+    }
+
+    /// Returns whether delaying a flush would slow down clients more than the flush does.
+    pub(super) fn is_urgent(&self) -> bool {
+        self.is_short || self.has_unbuilt_indexes()
+    }
+
+    /// Returns whether the WAL did not grow between the last two measurements.
+    pub(super) fn is_idle(&self) -> bool {
+        self.measured_at[0] == self.measured_at[1]
+    }
+
+    /// Returns whether another snapshot might free memory.
+    pub(super) fn can_shrink(&self) -> bool {
+        self.futile_bytes != Some(self.unflushed_bytes.iter().sum())
+    }
+}
+
+/// The capacity of the history cache and the size of unflushed rows that starts a snapshot.
+struct Budget {
+    cache_bytes: u64,
+    flush_bytes: u64,
+}
+
+impl Budget {
+    fn new(limit_bytes: u64, other_bytes: u64) -> Budget {
+        let available = limit_bytes.saturating_sub(other_bytes);
+        // Each snapshot also rewrites all other tables, so it must free enough to be worthwhile.
+        let floor = limit_bytes / 32;
+        Budget { cache_bytes: floor.max(available / 20 * 11), flush_bytes: floor.max(available / 20 * 3) }
+    }
+}
+
+impl Snapshots {
+    /// Selects the tables to flush, resizes the cache, sets the thresholds for backpressure and publishes the
+    /// statistics.
+    pub(super) fn balance_memory(&mut self) {
+        let (tier, tables) = (self.files.directory.tier.clone(), (self.source.tiered_tables)());
+        let stats = tier.stats();
+        let (mut wake_bytes, mut stall_bytes, mut unflushed_bytes) = (u64::MAX, u64::MAX, 0);
+        self.memory.is_short = false;
+        if !tables.is_empty() || stats.files > 0 {
+            unflushed_bytes = self.measure_unflushed(&tables);
+            let (limit, usage) = (tier.memory_limit_bytes, usage::usage(&self.source.config.data_dir));
+            let used = usage.used_bytes(limit);
+            let other =
+                used.saturating_sub(unflushed_bytes + stats.cache_bytes) + tier.block_cache_capacity();
+            let budget = Budget::new(limit, other);
+            tier.cache.set_capacity(budget.cache_bytes);
+            self.memory.is_short = unflushed_bytes >= budget.flush_bytes;
+            // Waiting is pointless while snapshots fail.
+            if self.retry_at.is_none() {
+                let remaining = budget.flush_bytes.saturating_sub(unflushed_bytes);
+                wake_bytes = usage.live_bytes + remaining.max(budget.flush_bytes / 16).max(1);
+                stall_bytes = usage.live_bytes + (limit / 20 * 17).saturating_sub(used);
+            }
+        }
+        tier.select(tables, if self.memory.is_short { 0 } else { self.source.config.snapshot.inline_bytes });
+        self.source.backpressure.set_thresholds(wake_bytes, stall_bytes);
+        let stalled_ms = self.source.backpressure.stalled_ms();
+        *self.source.board.disk_tier.lock() = DiskTierStats { unflushed_bytes, stalled_ms, ..stats };
+    }
+
+    fn measure_unflushed(&mut self, tables: &BTreeSet<TableId>) -> u64 {
+        let (now, partitions) = (Some(self.appended_bytes()), self.source.config.partitions);
+        let state = &mut self.memory;
+        if state.measured_at != [now; 2] || *state.tables != *tables || self.source.backpressure.is_active() {
+            (state.measured_at, state.tables) = ([state.measured_at[1], now], Arc::new(tables.clone()));
+            state.unflushed_bytes.resize(partitions.into(), 0);
+            let (reply, sizes) = crossbeam::channel::unbounded();
+            for id in 0..partitions {
+                let (reply, tables) = (reply.clone(), state.tables.clone());
+                let has_unbuilt_indexes = state.has_unbuilt_indexes.clone();
+                let measure = move |it: &mut Partition| {
+                    has_unbuilt_indexes.fetch_or(it.store().has_unbuilt_indexes(), Relaxed);
+                    _ = reply.send((id, it.store().flushable_bytes(&tables)));
+                };
+                // This fails only at shutdown.
+                let _ = self.source.executors.visit(id, measure);
+            }
+            let deadline = clock::now() + MEASURE_TIMEOUT;
+            for _ in 0..partitions {
+                match sizes.recv_deadline(deadline) {
+                    Ok((id, bytes)) => state.unflushed_bytes[usize::from(id)] = bytes,
+                    Err(_) => state.measured_at = [None; 2],
+                }
+            }
+        }
+        state.unflushed_bytes.iter().sum()
+    }
+
+    /// Updates the budget after a snapshot. The memory of flushed rows is returned to the operating system,
+    /// unless it was prefaulted on purpose.
+    pub(super) fn rebalance_after_snapshot(&mut self, has_flushed: bool) {
+        if has_flushed && self.source.config.memory.ready_bytes == 0 {
+            allocator::purge();
+        }
+        self.memory.measured_at = [None; 2];
+        self.memory.has_unbuilt_indexes = Arc::default();
+        self.balance_memory();
+        let is_futile = !has_flushed && self.retry_at.is_none();
+        self.memory.futile_bytes = is_futile.then(|| self.memory.unflushed_bytes.iter().sum());
+    }
+}
+
+/// Switches a partition's store to the flushed rows on disk, and frees their memory on the calling thread.
+pub(super) fn install(executors: &Executors, partition: PartitionId, flush: Flush) -> Result<()> {
+    let visit = |flush: Option<Flush>| {
+        let (reply, replaced) = crossbeam::channel::bounded(1);
+        executors.visit(partition, move |partition: &mut Partition| {
+            if let Some(flush) = flush {
+                partition.store_mut().install(flush);
+            }
+            // After a timeout, the tables are dropped here.
+            let _ = reply.send(partition.store_mut().take_replaced());
+        })?;
+        anyhow::Ok(replaced.recv_timeout(READ_SNAPSHOT_TIMEOUT)?.is_some())
+    };
+    let has_rows = flush.rows_written > 0;
+    if !visit(Some(flush))? && has_rows {
+        // The store retains the old tables until the writes in flight have committed.
+        executors.freeze(partition, Freshness::Local, READ_SNAPSHOT_TIMEOUT)?;
+        visit(None)?;
+    }
+    Ok(())
+}
