@@ -13,7 +13,9 @@ use std::{
     process::ExitCode,
 };
 use tollgate_config::Config;
-use tollgate_services::backup::{PointInTime, archive::Archive, restore::Restorable, target};
+use tollgate_services::backup::{
+    PointInTime, archive::Archive, repartition::Repartition, restore::Restorable, target,
+};
 use tollgate_sys::clock;
 
 /// Restore or verify a backup, optionally at a point in time
@@ -29,6 +31,13 @@ pub(super) struct Restore {
     /// backup]
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
+    /// Redistribute the data over this many partitions, from 1 to 256 [default: the backup's count]
+    #[arg(long, value_name = "N", requires = "data_dir")]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+    partitions: Option<u16>,
+    /// If decisions with the same ID move to the same partition, keep one of them instead of failing
+    #[arg(long, requires = "partitions")]
+    drop_duplicate_ids: bool,
 }
 
 impl Restore {
@@ -39,8 +48,15 @@ impl Restore {
         let archive = Archive::open(&*target)?;
         let mut bar = Bar::default();
         let restorable = Restorable::verify(&archive, until_us, &mut bar)?;
+        let partitions = self.partitions.unwrap_or(restorable.partitions());
+        let mut warnings = Vec::new();
         let written = self.data_dir.as_ref().map(|data_dir| {
-            let contents = restorable.write(data_dir, &mut bar)?;
+            if partitions == restorable.partitions() {
+                return Ok((data_dir, restorable.write(data_dir, &mut bar)?));
+            }
+            let options = Repartition { partitions, drops_duplicate_ids: self.drop_duplicate_ids };
+            let contents;
+            (contents, warnings) = restorable.write_repartitioned(data_dir, options, &mut bar)?;
             anyhow::Ok((data_dir, contents))
         });
         let written = written.transpose()?;
@@ -48,6 +64,7 @@ impl Restore {
         for corruption in archive.corrupt.values().chain(&restorable.corrupt) {
             eprintln!("warning: {corruption}; this restore does not need it");
         }
+        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
         let plan = &restorable.plan;
         let (earliest, latest) = (PointInTime(plan.earliest_us), PointInTime(restorable.latest_us()));
         match written {
@@ -61,10 +78,17 @@ impl Restore {
                     "restored to {}, the time of the last change: {rows} in {tables} (including streams)",
                     PointInTime(plan.last_change_us)
                 ))?;
+                if partitions != restorable.partitions() {
+                    print_line(&format!(
+                        "changed the partition count from {} to {partitions}: stream rows have new offsets, \
+                         and backups need a new location",
+                        restorable.partitions()
+                    ))?;
+                }
                 print_line(
                     "in a cluster, run `tollgate cluster init` on this node only; the others start empty",
                 )?;
-                print_line(&start_advice(data_dir, restorable.partitions()))?;
+                print_line(&start_advice(data_dir, partitions))?;
             }
         }
         Ok(ExitCode::SUCCESS)

@@ -5,7 +5,7 @@
 
 use super::{
     Progress,
-    manifest::{Manifest, Piece, StoredFile, parse_piece_name},
+    manifest::{FilesByName, Manifest, Piece, StoredFile, by_name, parse_piece_name},
     protocol,
     target::{NotFound, Protected, Target, in_parallel},
 };
@@ -15,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read},
 };
+use tollgate_cluster::snapshot::DataFile;
 
 /// Maximum number of attempts to list and read the manifests. Continuous backup may replace the newest
 /// manifest between the two steps.
@@ -55,6 +56,7 @@ pub struct RestoreSource<'a> {
     /// Contiguous log segments.
     pub segments: Vec<&'a StoredFile>,
     pub snapshots: Vec<&'a StoredFile>,
+    pub data_files: FilesByName<'a>,
 }
 
 impl<'a> Archive<'a> {
@@ -143,7 +145,8 @@ impl<'a> Archive<'a> {
             }
         }
         let mut files: Vec<StoredFile> = files.into_values().filter(|file| !file.pieces.is_empty()).collect();
-        for file in files.iter_mut().filter(|file| !newest.contains(file)) {
+        let newest = by_name(newest);
+        for file in files.iter_mut().filter(|file| newest.get(file.name.as_str()) != Some(&&**file)) {
             file.mark = self.fingerprint(file)?;
         }
         Ok(ExistingFiles { files, corrupt })
@@ -201,6 +204,15 @@ impl<'a> Archive<'a> {
     /// Returns a reader for `file` that verifies each piece.
     pub fn read(&self, file: &StoredFile) -> Pieces<'a> {
         Pieces { fetch: Fetch::new(self.target, file.named_pieces()), content: Bytes::new() }
+    }
+
+    /// Reads a data file and returns whether it has the size and checksum that its snapshot expects.
+    pub(super) fn check_data_file(&self, file: &StoredFile, expected: &DataFile) -> io::Result<bool> {
+        let (mut pieces, mut crc) = (self.read(file), 0);
+        while let Some(content) = pieces.next_piece()? {
+            crc = crc32c::crc32c_append(crc, &content);
+        }
+        Ok((file.bytes(), crc) == (expected.bytes, expected.crc))
     }
 
     /// Reads a log segment into memory.
@@ -309,6 +321,7 @@ impl<'a> Archive<'a> {
             backup,
             segments: backup.segments().collect(),
             snapshots: backup.snapshots().collect(),
+            data_files: backup.data_files(),
         };
         let Some(before) = index.checked_sub(1).filter(|_| until_us.is_some()) else { return Ok(chosen) };
         let before = &self.backups[before];
@@ -320,6 +333,7 @@ impl<'a> Archive<'a> {
         chosen.segments = older_items.chain(chosen.segments).collect();
         let removed = before.snapshots().filter(|old| backup.snapshots().all(|file| file.name != old.name));
         chosen.snapshots.extend(removed);
+        chosen.data_files = before.data_files().into_iter().chain(chosen.data_files).collect();
         Ok(chosen)
     }
 

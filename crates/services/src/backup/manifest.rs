@@ -2,14 +2,14 @@
 //! in docs/internals/storage-format.md.
 
 use super::{
-    protocol::{FileState, Offer},
+    protocol::{FileState, Offer, VERSION},
     target::Target,
 };
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use tollgate_cluster::{log, snapshot};
 
-const VERSION: u32 = 1;
 const DIRECTORY: &str = "backups";
 const HEADER: &str = "# A backup of a Tollgate node: `tollgate restore` makes a data directory of it.\n";
 /// Prefix of the last line, which holds the checksum of the preceding text.
@@ -34,11 +34,11 @@ pub struct Manifest {
     pub identity: String,
     /// The contents of `schema.sql`, or empty if the data directory has none.
     pub schema: String,
-    /// Log segments, oldest first, followed by snapshots.
+    /// Log segments, oldest first, followed by snapshots and their data files.
     pub files: Vec<StoredFile>,
 }
 
-/// A log segment or snapshot in a backup.
+/// A log segment, snapshot or data file in a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StoredFile {
@@ -54,6 +54,13 @@ pub struct StoredFile {
 pub struct Piece {
     pub bytes: u64,
     pub crc: u32,
+}
+
+/// An index of stored files. A backup can have tens of thousands.
+pub type FilesByName<'a> = BTreeMap<&'a str, &'a StoredFile>;
+
+pub(super) fn by_name<'a>(files: impl IntoIterator<Item = &'a StoredFile>) -> FilesByName<'a> {
+    files.into_iter().map(|file| (file.name.as_str(), file)).collect()
 }
 
 impl StoredFile {
@@ -107,7 +114,7 @@ pub fn parse_piece_name(name: &str) -> Option<(&str, u64, u32)> {
     let mut parts = name.strip_prefix("pieces/")?.rsplitn(3, '-');
     let crc = u32::from_str_radix(parts.next()?, 16).ok()?;
     let offset = u64::from_str_radix(parts.next()?, 16).ok()?;
-    let file = parts.next().filter(|file| is_data_file_name(file))?;
+    let file = parts.next().filter(|file| is_valid_file_name(file))?;
     (piece_name(file, offset, crc) == name).then_some((file, offset, crc))
 }
 
@@ -116,17 +123,19 @@ pub fn append_checksum(text: &str) -> String {
     format!("{text}{FOOTER}{:08x}\n", crc32c::crc32c(text.as_bytes()))
 }
 
-/// Returns whether `name` is a valid segment or snapshot file name. This check prevents a manifest from
-/// making a restore write to arbitrary paths.
-pub fn is_data_file_name(name: &str) -> bool {
-    log::segment_of_file(name).is_some() || snapshot::parse_file_name(name).is_some()
+/// Returns whether `name` is a valid name of a segment, snapshot or data file. This check prevents a manifest
+/// from making a restore write to arbitrary paths.
+pub fn is_valid_file_name(name: &str) -> bool {
+    log::segment_of_file(name).is_some()
+        || snapshot::parse_file_name(name).is_some()
+        || snapshot::parse_data_file_name(name).is_some()
 }
 
 impl Manifest {
     /// Creates a manifest with the metadata of `offer` and an empty file list.
     pub fn new(offer: &Offer, keep_s: u64) -> Manifest {
         Manifest {
-            version: VERSION,
+            version: offer.version,
             taken_us: offer.taken_us,
             keep_s,
             member: None,
@@ -158,7 +167,12 @@ impl Manifest {
     }
 
     pub fn snapshots(&self) -> impl Iterator<Item = &StoredFile> {
-        self.files.iter().filter(|file| file.segment().is_none())
+        self.files.iter().filter(|file| snapshot::parse_file_name(&file.name).is_some())
+    }
+
+    /// Returns the data files of the disk tier.
+    pub fn data_files(&self) -> FilesByName<'_> {
+        by_name(self.files.iter().filter(|file| snapshot::parse_data_file_name(&file.name).is_some()))
     }
 
     /// Serializes the manifest, including its header and checksum.
@@ -179,11 +193,12 @@ impl Manifest {
         let manifest: Manifest = toml::from_str(text)?;
         let version = manifest.version;
         ensure!(
-            version == VERSION,
-            "unsupported manifest version {version} (expected {VERSION}); use a newer version of tollgate"
+            (1..=VERSION).contains(&version),
+            "unsupported manifest version {version} (expected 1 to {VERSION}); use a newer version of \
+             tollgate"
         );
         for file in &manifest.files {
-            ensure!(is_data_file_name(&file.name), "invalid data file name {:?}", file.name);
+            ensure!(is_valid_file_name(&file.name), "invalid data file name {:?}", file.name);
             let bytes = file.pieces.iter().try_fold(0u64, |sum, piece| sum.checked_add(piece.bytes));
             ensure!(bytes.is_some(), "the size of {} is out of range", file.name);
         }
@@ -202,7 +217,7 @@ pub(super) mod tests {
 
     pub(crate) fn manifest(taken_us: i64, files: Vec<StoredFile>) -> Manifest {
         Manifest {
-            version: VERSION,
+            version: 1,
             taken_us,
             keep_s: 0,
             member: None,

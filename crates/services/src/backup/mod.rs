@@ -2,8 +2,8 @@
 //! (docs/operations/backup.md, and "Backup" in docs/internals/storage-format.md).
 //!
 //! A backup consists of a snapshot of each partition, each at its own log position, and the log from the
-//! oldest snapshot to a common end. Recovery brings all partitions to that point. Snapshots and log records
-//! are immutable, so a backup is a list of files, and the next backup copies only new data.
+//! oldest snapshot to a common end. Recovery brings all partitions to that point. Snapshots, their data files
+//! and log records are immutable, so a backup is a list of files, and the next backup copies only new data.
 //!
 //! In reading order:
 //! - [`protocol`]: the messages between the backup command and the node. [`source`] is the node's side.
@@ -12,12 +12,14 @@
 //! - [`save`] takes a backup for the command. With [`continuous`], the node takes one every few seconds.
 //! - `timeline`: the points in time to which a log can be restored.
 //! - [`restore`] builds a data directory from a backup, and [`offline`] verifies it by running recovery.
+//! - [`repartition`] changes the partition count during a restore.
 
 pub mod archive;
 pub mod continuous;
 pub mod manifest;
 pub mod offline;
 pub mod protocol;
+pub mod repartition;
 pub mod restore;
 pub mod save;
 pub mod source;
@@ -31,8 +33,12 @@ use tollgate_schema::value::timestamp;
 pub trait Progress {
     /// Starts a phase, such as "copying", that will process `bytes` bytes.
     fn begin(&mut self, phase: &'static str, bytes: u64);
-    /// Reports that `bytes` more bytes have been processed.
-    fn add(&mut self, bytes: u64);
+    /// Starts a phase that is measured in rows.
+    fn begin_rows(&mut self, phase: &'static str, rows: u64) {
+        self.begin(phase, rows);
+    }
+    /// Reports that `count` more bytes or rows have been processed.
+    fn add(&mut self, count: u64);
 }
 
 /// Discards progress updates.

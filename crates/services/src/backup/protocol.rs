@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 use tollgate_cluster::log;
 
-/// Version of the backup protocol.
-pub const VERSION: u32 = 1;
+/// The latest version of the backup protocol and of the manifest. Version 2 adds the data files of the disk
+/// tier. A backup without any still has version 1.
+pub const VERSION: u32 = 2;
 
 /// A description of the first `bytes` bytes of a log segment or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
@@ -22,7 +23,7 @@ pub struct FileState {
 }
 
 impl FileState {
-    /// Returns `true` for a log segment and `false` for a snapshot.
+    /// Returns whether the file is a log segment.
     pub fn is_segment(&self) -> bool {
         log::segment_of_file(&self.name).is_some()
     }

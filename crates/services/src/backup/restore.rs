@@ -8,23 +8,26 @@ use super::{
     archive::{Archive, PieceError, RestoreSource},
     manifest::StoredFile,
     offline::{self, Contents},
+    repartition::Repartition,
     target::{LOST_AND_FOUND, ensure_not_nested, make_directory},
     timeline::{Plan, Timeline, TimelineError},
 };
 use anyhow::{Context, Result, bail, ensure};
 use std::{
-    fs::{self, File, OpenOptions, Permissions},
+    collections::BTreeSet,
+    fs::{self, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{OpenOptionsExt, PermissionsExt},
+    os::unix::fs::OpenOptionsExt,
     path::Path,
-    sync::Arc,
 };
 use tollgate_cluster::{
-    disk::{Disk, RealDisk},
-    log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig},
-    snapshot,
+    log::{CopiedLog, GroupAppend, LogBatch},
+    snapshot::{self, SnapshotHeader},
 };
-use tollgate_node::runtime::directory::{NO_COMPILED_SCHEMAS, RESTORED};
+use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORED};
+
+/// The subdirectory that holds the backup's own partitions while their rows are redistributed.
+const STAGING: &str = "repartitioning";
 
 /// A restore plan whose files have all been read and verified.
 pub struct Restorable<'a> {
@@ -69,16 +72,44 @@ impl<'a> Restorable<'a> {
     /// Fails if `data_dir` exists and is not empty, or if writing or recovery fails. Any files written so far
     /// are removed.
     pub fn write(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<Contents> {
+        Self::create_directory(data_dir, self.partitions(), || self.write_files(data_dir, progress))
+    }
+
+    /// Like [`Restorable::write`], but changes the partition count. Also returns a warning for each kind of
+    /// data that could not be carried over exactly.
+    pub fn write_repartitioned(
+        &self,
+        data_dir: &Path,
+        options: Repartition,
+        progress: &mut dyn Progress,
+    ) -> Result<(Contents, Vec<String>)> {
+        let (staging, mut warnings) = (data_dir.join(STAGING), Vec::new());
+        let contents = Self::create_directory(data_dir, options.partitions, || {
+            self.write_files(&staging, progress)?;
+            warnings = options.run(&offline::recover(&staging, self.partitions())?, data_dir, progress)?;
+            fs::remove_dir_all(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
+            create(&data_dir.join(RESTORED))?;
+            // Exports and backups of the old partitions cannot be continued, so this is a new database.
+            directory::write_new_identity(data_dir, options.partitions)
+        })?;
+        Ok((contents, warnings))
+    }
+
+    fn create_directory(
+        data_dir: &Path,
+        partitions: u16,
+        fill: impl FnOnce() -> Result<()>,
+    ) -> Result<Contents> {
         ensure_not_nested(data_dir)?;
         ensure_empty(data_dir)?;
         let is_new = !data_dir.exists();
         make_directory(data_dir)?;
-        let written = self.write_files(data_dir, progress).and_then(|()| {
-            let contents = offline::recover_and_count(data_dir, self.source.backup.partitions);
+        let written = fill().and_then(|()| {
+            let contents = offline::recover_and_count(data_dir, partitions);
             contents.context("cannot open the restored data, so it was removed")
         });
         if written.is_err() {
-            for name in ["log", "snapshots"] {
+            for name in ["log", "snapshots", STAGING] {
                 // Ignore cleanup errors in favor of the original one. The next attempt reports any leftovers.
                 let _ = fs::remove_dir_all(data_dir.join(name));
             }
@@ -94,7 +125,7 @@ impl<'a> Restorable<'a> {
     }
 
     fn write_files(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<()> {
-        let files: Vec<&StoredFile> = self.used_snapshots().collect();
+        let files: Vec<&StoredFile> = self.used_files().collect();
         let log_bytes: u64 = self.source.segments.iter().map(|file| file.bytes()).sum();
         progress.begin("writing", files.iter().map(|file| file.bytes()).sum::<u64>() + log_bytes);
         let snapshots = data_dir.join("snapshots");
@@ -128,20 +159,25 @@ impl<'a> Restorable<'a> {
         Ok(())
     }
 
-    fn used_snapshots(&self) -> impl Iterator<Item = &'a StoredFile> {
+    /// Returns the snapshots that the plan uses, and their data files.
+    fn used_files(&self) -> impl Iterator<Item = &'a StoredFile> {
         let used = (0..)
             .zip(&self.plan.bases)
             .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
-        let used: Vec<String> = used.collect();
-        self.source.snapshots.iter().copied().filter(move |file| used.contains(&file.name))
+        let mut used: BTreeSet<String> = used.collect();
+        for (group, base) in (0..).zip(&self.plan.bases) {
+            used.extend(base.data_files.iter().map(|file| snapshot::data_file_name(group, file.id)));
+        }
+        self.source
+            .snapshots
+            .iter()
+            .chain(self.source.data_files.values())
+            .copied()
+            .filter(move |file| used.contains(&file.name))
     }
 
     fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
-        make_directory(directory)?;
-        let disk: Arc<dyn Disk> = Arc::new(RealDisk);
-        let config =
-            LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
-        let mut writer = log::open(disk, directory, config)?.writer;
+        let mut writer = offline::create_log(directory)?;
         let start_records = self.plan.start_records();
         writer.append(&LogBatch { groups: start_records.clone() })?;
         let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
@@ -165,10 +201,7 @@ impl<'a> Restorable<'a> {
         }
         outcome?;
         writer.sync()?;
-        for entry in fs::read_dir(directory)? {
-            fs::set_permissions(entry?.path(), Permissions::from_mode(0o600))?;
-        }
-        Ok(())
+        offline::restrict_to_owner(directory)
     }
 }
 
@@ -180,11 +213,12 @@ fn plan(
     until_us: Option<i64>,
     progress: &mut dyn Progress,
 ) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
-    let files = source.segments.iter().chain(&source.snapshots);
+    let files = source.segments.iter().chain(&source.snapshots).chain(source.data_files.values());
     progress.begin("checking", files.map(|file| file.bytes()).sum());
     let (mut snapshots, mut corrupt, mut unavailable) = (Vec::new(), Vec::new(), None);
+    let mut verified = BTreeSet::new();
     for file in &source.snapshots {
-        match snapshot::check(&mut archive.read(file)) {
+        match check_snapshot(archive, source, file, &mut verified, progress) {
             Ok(Ok(head)) => snapshots.push(head),
             Ok(Err(reason)) => corrupt.push(format!("{} is corrupt: {reason}", file.name)),
             Err(error) => {
@@ -214,8 +248,35 @@ fn plan(
     match (timeline.finish(), unavailable) {
         // Planning may have failed only because a snapshot could not be fetched.
         (Err(_), Some(error)) => Err(error.into()),
+        (Err(error @ TimelineError::NoSnapshot(_)), None) if !corrupt.is_empty() => {
+            Err(PieceError::Corrupt(format!("{error}: {}", corrupt.join("; "))).into())
+        }
         (plan, _) => Ok((plan, corrupt)),
     }
+}
+
+/// Verifies a snapshot and those of its data files that are not yet `verified`. The inner error describes
+/// corrupt content.
+fn check_snapshot(
+    archive: &Archive<'_>,
+    source: &RestoreSource<'_>,
+    file: &StoredFile,
+    verified: &mut BTreeSet<String>,
+    progress: &mut dyn Progress,
+) -> io::Result<Result<SnapshotHeader, String>> {
+    let checked = snapshot::check(&mut archive.read(file))?;
+    let Ok(head) = &checked else { return Ok(checked) };
+    for expected in &head.files {
+        let name = snapshot::data_file_name(head.group, expected.id);
+        match source.data_files.get(name.as_str()) {
+            None => return Ok(Err(format!("its data file {name} is not in the backup"))),
+            Some(_) if verified.contains(&name) => continue,
+            Some(file) if archive.check_data_file(file, expected)? => progress.add(expected.bytes),
+            Some(_) => return Ok(Err(format!("its data file {name} does not match its checksum"))),
+        }
+        verified.insert(name);
+    }
+    Ok(checked)
 }
 
 fn read_segment(

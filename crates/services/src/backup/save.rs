@@ -7,7 +7,7 @@
 use super::{
     Progress,
     archive::Archive,
-    manifest::{Manifest, Piece, StoredFile, is_data_file_name, piece_name},
+    manifest::{FilesByName, Manifest, Piece, StoredFile, by_name, is_valid_file_name, piece_name},
     protocol::{self, Offer, OfferedFile, Request, read_frame},
     target::Target,
 };
@@ -82,10 +82,10 @@ pub fn run(
     backup.taken_us = newest.map_or(offer.taken_us, |newest| offer.taken_us.max(newest.taken_us + 1));
     let new_bytes = offer.files.iter().map(|offered| offered.file.bytes - offered.from).sum();
     progress.begin("copying", new_bytes);
-    let known = archive.newest_files();
+    let known = by_name(archive.newest_files());
     let mut copy = FileCopier {
         target,
-        reusable: &reusable.files,
+        reusable: by_name(&reusable.files),
         known,
         response: &mut *response,
         buffered: Vec::new(),
@@ -126,13 +126,13 @@ fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -
 fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Result<()> {
     let (version, known) = (offer.version, protocol::VERSION);
     ensure!(
-        version == known,
+        (1..=known).contains(&version),
         "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
          tollgate version as the node"
     );
     for OfferedFile { file, from } in &offer.files {
         ensure!(
-            is_data_file_name(&file.name) && *from <= file.bytes && i64::try_from(file.bytes).is_ok(),
+            is_valid_file_name(&file.name) && *from <= file.bytes && i64::try_from(file.bytes).is_ok(),
             "invalid file in the node's response: {file:?} from offset {from}"
         );
     }
@@ -142,9 +142,9 @@ fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target)
 /// The state for copying files sequentially to the target.
 struct FileCopier<'a> {
     target: &'a dyn Target,
-    reusable: &'a [StoredFile],
+    reusable: FilesByName<'a>,
     /// The files of the previous backup.
-    known: &'a [StoredFile],
+    known: FilesByName<'a>,
     response: &'a mut dyn Read,
     /// Bytes already received that belong to the next piece.
     buffered: Vec<u8>,
@@ -154,15 +154,14 @@ struct FileCopier<'a> {
 impl FileCopier<'_> {
     fn file(&mut self, offered: &OfferedFile) -> Result<StoredFile> {
         let (file, from) = (&offered.file, offered.from);
-        let reusable =
-            self.reusable.iter().find(|reusable| reusable.name == file.name && reusable.bytes() == from);
+        let reusable = self.reusable.get(file.name.as_str()).filter(|reusable| reusable.bytes() == from);
         let pieces = match reusable {
             _ if from == 0 => Vec::new(),
             Some(reusable) => reusable.pieces.clone(),
             None => bail!("the node skipped the first {from} bytes, which are not in the backup"),
         };
         let mut stored = StoredFile { name: file.name.clone(), mark: file.mark, pieces };
-        let known = self.known.iter().find(|known| known.name == file.name);
+        let known = self.known.get(file.name.as_str()).copied();
         let mut offset = from;
         while offset < file.bytes {
             // Reuse the old piece boundaries, so that copying a corrupt piece again repairs every backup that
@@ -213,12 +212,18 @@ fn verify(
 ) -> Result<()> {
     let copied = offer.files.iter().filter(|offered| offered.from < offered.file.bytes);
     let copied: BTreeSet<&str> = copied.map(|offered| offered.file.name.as_str()).collect();
-    let known = archive.newest_files();
-    let is_new = |file: &&StoredFile| copied.contains(file.name.as_str()) || !known.contains(file);
+    let known = by_name(archive.newest_files());
+    let is_new = |file: &&StoredFile| {
+        copied.contains(file.name.as_str()) || known.get(file.name.as_str()) != Some(file)
+    };
     progress.begin("checking", backup.files.iter().filter(is_new).map(StoredFile::bytes).sum());
     let mut log = CopiedLog::default();
-    for file in &backup.files {
-        if !is_new(&file) {
+    let (data_files, mut expected) = (backup.data_files(), BTreeMap::new());
+    let has_new_data = data_files.values().any(is_new);
+    for file in backup.segments().chain(backup.snapshots()).chain(data_files.values().copied()) {
+        let is_snapshot = snapshot::parse_file_name(&file.name).is_some();
+        // The snapshots have the checksums of the data files.
+        if !(is_new(&file) || is_snapshot && has_new_data) {
             log = CopiedLog::default();
             continue;
         }
@@ -227,7 +232,16 @@ fn verify(
                 (segment, None) => Ok(log.read(&segment, &mut |_, _| ())),
                 (_, Some(corruption)) => Err(std::io::Error::other(corruption)),
             },
-            None => snapshot::check(&mut archive.read(file)).map(|checked| checked.map(drop)),
+            None if is_snapshot => snapshot::check(&mut archive.read(file)).map(|checked| {
+                let head = checked?;
+                expected
+                    .extend(head.files.iter().map(|it| (snapshot::data_file_name(head.group, it.id), *it)));
+                Ok(())
+            }),
+            None => expected
+                .get(&file.name)
+                .map_or(Ok(false), |expected| archive.check_data_file(file, expected))
+                .map(|is_valid| is_valid.then_some(()).ok_or_else(|| "checksum mismatch".to_string())),
         };
         if let Err(reason) = outcome.with_context(|| format!("cannot read back {}", file.name))? {
             archive.discard_unreferenced(file)?;
@@ -237,7 +251,10 @@ fn verify(
                 file.name
             );
         }
-        progress.add(file.bytes());
+        progress.add(if is_new(&file) { file.bytes() } else { 0 });
+    }
+    if let Some(name) = expected.keys().find(|name| !data_files.contains_key(name.as_str())) {
+        bail!("the node did not send the data file {name}; no backup was created");
     }
     Ok(())
 }

@@ -3,26 +3,28 @@
 //!
 //! Open files remain readable after deletion, and the log does not recycle segments that a backup has
 //! borrowed. Logging and snapshots can therefore continue, but the disk space of obsolete files is not freed
-//! until the backup ends.
+//! until the backup ends. If too many data files are missing from the backup to hold them all open, their
+//! removal is suspended instead.
 
 use super::protocol::{self, FileState, Offer, OfferedFile, Request};
 use anyhow::{Context, Result, bail};
 use std::{
     collections::BTreeMap,
-    io::ErrorKind,
-    path::Path,
+    fs::File,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, Instant},
 };
 use tollgate_cluster::{
     consensus::GROUP,
-    disk::{Disk, DiskFile},
+    disk::{Disk, DiskFile, RealDisk},
     log::{self, LogFiles},
     replica::FOUNDING_INDEX,
     snapshot,
 };
 use tollgate_config::limits;
-use tollgate_node::runtime::{directory, log_thread, replication::Replication};
+use tollgate_node::runtime::{directory, disk_tier, log_thread, replication::Replication};
 use tollgate_sys::clock;
 
 /// Timeout for borrowing the segments. The log thread responds between rounds, so only a failing disk takes
@@ -31,11 +33,19 @@ const BORROW_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of attempts to open a consistent set of files. An attempt fails only if two snapshots
 /// complete between opening the snapshots and borrowing the log.
 const ATTEMPTS_MAX: u32 = 10;
+/// Maximum number of data files that a backup holds open.
+const OPEN_DATA_FILES_MAX: usize = 128;
 
 /// A consistent set of open files, ready to be backed up.
 pub struct Source {
     pub offer: Offer,
-    files: Vec<Arc<dyn DiskFile>>,
+    files: BTreeMap<String, Arc<dyn DiskFile>>,
+    /// The checksums of the data files, according to the snapshots.
+    pub(super) checksums: BTreeMap<String, u32>,
+    /// The directory of the data files that are not in `files`.
+    directory: PathBuf,
+    /// A lock that prevents the removal of data files.
+    pin: Option<File>,
     _log: LogFiles,
 }
 
@@ -56,7 +66,6 @@ impl Source {
         partitions: u16,
         replication: &Replication,
         cluster_start_ms: i64,
-        disk: &dyn Disk,
         request: &Request,
     ) -> Result<Source> {
         let identity = directory::identity_for_backup(data_dir)?;
@@ -66,26 +75,25 @@ impl Source {
             request.files.iter().map(|file| (file.name.as_str(), file)).collect();
         for _ in 0..ATTEMPTS_MAX {
             let taken_us = clock::wall_us();
+            let directory = data_dir.join("snapshots");
+            let pin = RealDisk.create_dir(&directory).and_then(|()| disk_tier::pin_files(&directory));
+            let pin = Some(pin.with_context(|| format!("cannot lock {}", directory.display()))?);
             // Open the snapshots first, so that none is ahead of the log (invariant 24).
-            let snapshots = open_snapshots(disk, &data_dir.join("snapshots"))?;
+            let snapshots = open_snapshots(&RealDisk, &directory)?;
             let log = borrow_log(replication)?;
             let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
             let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
             if !covers(start, partitions, &positions) {
                 continue;
             }
-            let (mut offered, mut files) = (Vec::new(), Vec::new());
+            let (mut offered, mut files) = (Vec::new(), BTreeMap::new());
             for segment in &log.segments {
                 let name = log::segment_file_name(segment.number);
-                offered.push(offer(name, &segment.file, segment.bytes, &existing)?);
-                files.push(segment.file.clone());
-            }
-            for SnapshotFile { group, index, file } in snapshots {
-                offered.push(offer(snapshot::file_name(group, index), &file, file.len()?, &existing)?);
-                files.push(file);
+                offered.push(offer(name.clone(), &segment.file, segment.bytes, &existing)?);
+                files.insert(name, segment.file.clone());
             }
             let offer = Offer {
-                version: protocol::VERSION,
+                version: 1,
                 taken_us,
                 partitions,
                 cluster_start_ms,
@@ -93,15 +101,64 @@ impl Source {
                 schema,
                 files: offered,
             };
-            return Ok(Source { offer, files, _log: log });
+            let mut source = Source { offer, files, checksums: BTreeMap::new(), directory, pin, _log: log };
+            source.add_data_files(&snapshots, &existing)?;
+            for SnapshotFile { group, index, file } in snapshots {
+                let name = snapshot::file_name(group, index);
+                source.offer.files.push(self::offer(name.clone(), &file, file.len()?, &existing)?);
+                source.files.insert(name, file);
+            }
+            return Ok(source);
         }
         bail!("snapshots are too frequent to take a consistent backup; increase snapshot.log_bytes")
     }
 
-    /// Returns the offered file with this name.
-    pub(super) fn file(&self, name: &str) -> Option<&dyn DiskFile> {
-        let index = self.offer.files.iter().position(|offered| offered.file.name == name)?;
-        Some(&*self.files[index])
+    /// Offers the data files of `snapshots`, and releases the pin if all files to be copied are open.
+    fn add_data_files(&mut self, snapshots: &[SnapshotFile], existing: &ExistingFiles<'_>) -> Result<()> {
+        let mut sizes = BTreeMap::new();
+        for SnapshotFile { group, index, file } in snapshots {
+            let files = match snapshot::read_header(&**file) {
+                // Verification reports a corrupt snapshot, and a restore uses the previous one.
+                Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+                    continue;
+                }
+                head => {
+                    head.with_context(|| format!("cannot read {}", snapshot::file_name(*group, *index)))?
+                        .files
+                }
+            };
+            for file in files {
+                let name = snapshot::data_file_name(*group, file.id);
+                self.checksums.insert(name.clone(), file.crc);
+                sizes.insert(name, file.bytes);
+            }
+        }
+        let mut missing = 0;
+        for (name, bytes) in sizes {
+            self.offer.version = protocol::VERSION;
+            // The name of a data file identifies its content.
+            if let Some(&file) = existing.get(name.as_str()).filter(|file| file.bytes == bytes) {
+                self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });
+                continue;
+            }
+            let failed = || format!("cannot read the data file {name}");
+            let file = RealDisk.open(&self.directory.join(&name)).with_context(failed)?;
+            self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
+            missing += 1;
+            if missing <= OPEN_DATA_FILES_MAX {
+                self.files.insert(name, file);
+            }
+        }
+        self.pin.take_if(|_| missing <= OPEN_DATA_FILES_MAX);
+        Ok(())
+    }
+
+    /// Reads part of an offered file.
+    pub(super) fn read(&self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        match self.files.get(name) {
+            Some(file) => file.read_at(offset, buffer),
+            None => RealDisk.open(&self.directory.join(name))?.read_at(offset, buffer),
+        }
     }
 
     /// Sends the offer and the file data at up to `bytes_per_second` (0 means unlimited). `send` may block
@@ -112,12 +169,12 @@ impl Source {
             return;
         }
         let mut limiter = RateLimiter::new(bytes_per_second);
-        for (file, offered) in self.files.iter().zip(&self.offer.files) {
+        for offered in &self.offer.files {
             let mut from = offered.from;
             while from < offered.file.bytes {
                 let bytes = (offered.file.bytes - from).min(limits::BACKUP_CHUNK_BYTES as u64);
                 let mut chunk = vec![0; bytes as usize];
-                if let Err(error) = file.read_at(from, &mut chunk) {
+                if let Err(error) = self.read(&offered.file.name, from, &mut chunk) {
                     tracing::error!(%error, "backup aborted: cannot read {}", offered.file.name);
                     send(protocol::failure(&format!("cannot read {}: {error}", offered.file.name)));
                     return;

@@ -15,7 +15,7 @@ use tollgate_cluster::{
     consensus::{FOUNDER, GROUP},
     log::{GroupAppend, LogStart, Membership, SnapshotMeta},
     replica::FOUNDING_INDEX,
-    snapshot::SnapshotHeader,
+    snapshot::{DataFile, SnapshotHeader},
 };
 use tollgate_engine::{block, round};
 
@@ -113,6 +113,8 @@ impl Plan {
 #[derive(Debug)]
 pub struct Base {
     pub snapshot: Option<SnapshotMeta>,
+    /// The snapshot's data files.
+    pub data_files: Vec<DataFile>,
     /// The initial record of the partition's log.
     pub start_record: GroupAppend,
 }
@@ -316,7 +318,9 @@ impl PartitionTimeline {
             let index = header.meta.index;
             index + 1 >= first && index <= self.last_index && header.state_us <= until_us
         };
-        let snapshot = self.snapshots.iter().rev().find(usable).map(|header| header.meta.clone());
+        let header = self.snapshots.iter().rev().find(usable);
+        let snapshot = header.map(|header| header.meta.clone());
+        let data_files = header.map(|header| header.files.clone()).unwrap_or_default();
         let (index, term) = match (&snapshot, &self.origin) {
             (Some(meta), _) => (meta.index, meta.term),
             (None, Some(origin)) => (origin.index, origin.term),
@@ -324,7 +328,7 @@ impl PartitionTimeline {
         };
         // The restored node is always standalone, even if the backup came from a cluster.
         let start = LogStart { reset: true, index, term, members: Membership::from_voters(&[FOUNDER]) };
-        Base { snapshot, start_record: self.vote.reset_keeping_vote(start) }
+        Base { snapshot, data_files, start_record: self.vote.reset_keeping_vote(start) }
     }
 }
 

@@ -1,5 +1,5 @@
-//! The leader's background tasks for rules: firing timers, running schedules and monitoring guards. Pending
-//! work is stored as rows, so a new leader resumes where a failed one stopped.
+//! The leader's background tasks for rules: firing timers, running schedules, monitoring guards and building
+//! entity copies. Pending work is stored as rows, so a new leader resumes where a failed one stopped.
 
 use super::{RulesService, deployment, jobs::Job};
 use rustc_hash::FxHashMap;
@@ -7,10 +7,15 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{CallError, models, system};
+use tollgate_registry::schema_change::SchemaChange;
 use tollgate_rules::{
     Policy, PolicyName,
-    runtime::{guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
+    runtime::{
+        backfill::BackfillStep, guards::GuardMonitor, schedules::ScheduleRecord,
+        shared_lists::ListCopiesDrop, timers::TimerPace,
+    },
 };
+use tollgate_schema::derived::BACKFILLS;
 use tollgate_sys::clock;
 
 /// Timer polling interval. Timers that become due in the same interval share a transaction.
@@ -20,6 +25,8 @@ const SCHEDULE_TICK: Duration = Duration::from_millis(500);
 const MODEL_EXPIRY_TICK: Duration = Duration::from_secs(600);
 /// Delay before retrying a failed scheduled run. It is long because each run scans all rows.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Source rows per backfill step. Each step blocks all partitions.
+const BACKFILL_ROWS: u32 = 512;
 
 /// Runs the background tasks whenever this node is the leader. Never returns.
 pub async fn run(service: Arc<RulesService>) {
@@ -30,6 +37,8 @@ pub async fn run(service: Arc<RulesService>) {
             () = fire_timers(&service) => {}
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
+            () = build_derived_tables(&service) => {}
+            () = drop_list_copies(&service) => {}
             () = expire_models(&service) => {}
         }
     }
@@ -92,6 +101,72 @@ async fn fire_timers(service: &RulesService) {
         }
         if !is_due(next_us) {
             sleep(TIMER_TICK).await;
+        }
+    }
+}
+
+/// Creates the derived tables that an earlier release did not, and backfills all new ones.
+async fn build_derived_tables(service: &RulesService) {
+    while service.change_control.require_upgrade_complete().is_err() {
+        sleep(SCHEDULE_TICK).await;
+    }
+    service.router.registry().defer_derived_tables(false);
+    loop {
+        let next_change = service.schema_changes.next_change();
+        while service.router.is_refusing() {
+            sleep(SCHEDULE_TICK).await;
+        }
+        match backfill(service).await {
+            Ok(()) => next_change.await,
+            Err(error) if error.downcast_ref().is_some_and(CallError::is_temporary) => {
+                sleep(SCHEDULE_TICK).await
+            }
+            Err(error) => {
+                tracing::warn!("cannot build entity copies; will retry: {error}");
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+async fn backfill(service: &RulesService) -> anyhow::Result<()> {
+    let registry = service.router.registry();
+    if tokio::task::spawn_blocking(move || registry.lacks_derived_tables()).await? {
+        let plan =
+            |registry: &_, now_us| Ok((SchemaChange::by_derived_tables(registry, now_us)?, Vec::new()));
+        service.schema_changes.apply_plan(plan).await?;
+    }
+    let step = || system::call_on_executor(&service.router, None, BackfillStep { rows: BACKFILL_ROWS });
+    if service.router.registry().catalog().find(BACKFILLS).is_none() || !step().await? {
+        return Ok(());
+    }
+    tracing::info!("building entity copies; until then, the policies that need them lock all partitions");
+    loop {
+        let started = clock::now();
+        if !step().await? {
+            tracing::info!("entity copies are complete");
+            return Ok(());
+        }
+        // Leave at least half of the time to clients.
+        sleep(started.elapsed().min(SCHEDULE_TICK)).await;
+    }
+}
+
+/// Deletes the copies of the lists that earlier releases stored in every partition. Never returns.
+async fn drop_list_copies(service: &RulesService) {
+    wait_for_policies(service, |policy| !policy.sources.lists.is_empty()).await;
+    while service.change_control.require_upgrade_complete().is_err() {
+        sleep(SCHEDULE_TICK).await;
+    }
+    loop {
+        let (started, step) = (clock::now(), ListCopiesDrop { rows_max: BACKFILL_ROWS });
+        match system::call_on_executor(&service.router, None, step).await {
+            Ok(true) => sleep(started.elapsed().min(SCHEDULE_TICK)).await,
+            Ok(false) => std::future::pending().await,
+            Err(error) => {
+                tracing::debug!(%error, "cannot delete obsolete copies of lists; will retry");
+                sleep(RETRY_DELAY).await;
+            }
         }
     }
 }

@@ -149,7 +149,11 @@ impl DeployRequest {
     /// a table or expose a procedure through a topic.
     fn check_schema(&self, before: &Catalog, after: &Catalog, pack: &str) -> Result<(), SchemaRejection> {
         let Catalog { tables, topics, procedures, query_views, tasks, roles, packs: _ } = before;
-        let is_same = (tables, topics, procedures) == (&after.tables, &after.topics, &after.procedures)
+        // Derived tables come and go with the rules.
+        let [tables, next_tables] =
+            [tables, &after.tables].map(|all| all.iter().enumerate().filter(|(_, it)| !it.is_internal()));
+        let is_same = tables.eq(next_tables)
+            && (topics, procedures) == (&after.topics, &after.procedures)
             && (query_views, tasks, roles) == (&after.query_views, &after.tasks, &after.roles);
         let Some(caller) = self.caller.as_ref().filter(|_| !is_same) else { return Ok(()) };
         let allowed = caller.require(

@@ -12,12 +12,14 @@ use super::RulesService;
 use anyhow::{Result, bail, ensure};
 use serde::Serialize;
 use std::{
+    cell::RefCell,
+    rc::Rc,
     sync::Arc,
     time::{Duration, Instant},
 };
 use tokio::sync::{mpsc, oneshot};
 use tollgate_analysis::{
-    HistorySnapshot, Period, Progress, RankingOptions,
+    HistorySnapshot, Period, Progress, RankingOptions, Scratch,
     backtest::Backtest,
     report,
     results::{BacktestResult, PackReport},
@@ -34,7 +36,10 @@ use tollgate_rules::{
     runtime::schedules::{self, ScheduleStep},
 };
 use tollgate_schema::catalog::PackDef;
-use tollgate_storage::ReadSnapshot;
+use tollgate_storage::{
+    ReadSnapshot,
+    tier::{DiskError, DiskWriter},
+};
 use tollgate_sys::{
     clock,
     threads::{leave_inherited_cpu, lower_priority},
@@ -52,6 +57,11 @@ const BATCH_SIZE: usize = 128;
 pub enum JobEvent<T> {
     Progress(JobProgress),
     End(Result<T>),
+}
+
+/// Returns whether a job failed because it could not read or write the disk tier.
+pub fn is_disk_error(error: &anyhow::Error) -> bool {
+    error.is::<DiskError>()
 }
 
 /// A progress update of a job.
@@ -105,7 +115,11 @@ impl Progress for Job {
         }
         self.report_progress()?;
         let (usage, limit) = (self.service.process.usage(), self.service.config.limits.memory_bytes);
-        if !self.frees_space && usage.used_bytes(limit) > usage::memory_max(usage, limit) / 10 * 7 {
+        // Caches and unflushed rows give way when a job needs their memory. The job must end before the
+        // node reaches the limit and rejects writes.
+        let tier = *self.service.board.disk_tier.lock();
+        let used_bytes = usage.used_bytes(limit).saturating_sub(tier.cache_bytes + tier.unflushed_bytes);
+        if !self.frees_space && used_bytes > usage::memory_max(usage, limit) / 10 * 9 {
             return Err(Abort::user("job canceled because memory is low; increase limits.memory_bytes"));
         }
         Ok(())
@@ -113,6 +127,27 @@ impl Progress for Job {
 
     fn pace(&mut self) {
         self.throttle.step();
+    }
+}
+
+/// The temporary files of a job.
+struct JobScratch {
+    service: Arc<RulesService>,
+    buffer_bytes: usize,
+    throttle: RefCell<Throttle>,
+}
+
+impl Scratch for JobScratch {
+    fn create(&self) -> Box<dyn DiskWriter> {
+        self.service.disk_tier.scratch()
+    }
+
+    fn buffer_bytes(&self) -> usize {
+        self.buffer_bytes
+    }
+
+    fn pace(&self) {
+        self.throttle.borrow_mut().step();
     }
 }
 
@@ -146,7 +181,7 @@ impl Job {
                 last_report: clock::now(),
                 frees_space: false,
             };
-            let result = work(&mut job);
+            let result = DiskError::catch(|| work(&mut job)).unwrap_or_else(|error| Err(error.into()));
             // The client may have disconnected.
             let _ = events.blocking_send(JobEvent::End(result));
         })?;
@@ -202,6 +237,13 @@ impl Job {
         Ok((views, registry))
     }
 
+    fn scratch(&self) -> Rc<dyn Scratch> {
+        let service = self.service.clone();
+        let memory_bytes = service.disk_tier.memory_limit_bytes;
+        let (buffer_bytes, throttle) = ((memory_bytes / 64) as usize, service.board.throttle().into());
+        Rc::new(JobScratch { service, buffer_bytes, throttle })
+    }
+
     /// Calls a system procedure from the network thread. Holding an executor on this low-priority thread
     /// would cause priority inversion.
     fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
@@ -227,13 +269,20 @@ impl Job {
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
         Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }
-            .run(&HistorySnapshot::new(&views), self)?)
+            .run(&HistorySnapshot::new(&views, self.scratch()), self)?)
     }
 
     /// Builds the report of a pack's decisions during `period`.
     pub fn report(&mut self, pack: &str, period: &Period, ranking: &RankingOptions) -> Result<PackReport> {
         let (views, registry) = self.snapshot()?;
-        Ok(report::run(&HistorySnapshot::new(&views), registry.policies(), pack, period, ranking, self)?)
+        Ok(report::run(
+            &HistorySnapshot::new(&views, self.scratch()),
+            registry.policies(),
+            pack,
+            period,
+            ranking,
+            self,
+        )?)
     }
 
     /// Evaluates a scheduled policy for all of its entities. `is_due` is `true` for an automatic run and

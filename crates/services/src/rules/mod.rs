@@ -14,7 +14,9 @@ use tollgate_config::Config;
 use tollgate_node::{
     calls::{change_control::ChangeControl, router::CallRouter, schema_change::SchemaChanges},
     peers::cluster::Cluster,
-    runtime::{executors::Executors, replication::Replication, status_board::StatusBoard},
+    runtime::{
+        disk_tier::DiskTier, executors::Executors, replication::Replication, status_board::StatusBoard,
+    },
     security::Security,
 };
 
@@ -26,6 +28,7 @@ pub struct RulesService {
     pub replication: Replication,
     /// `None` on a single node.
     pub cluster: Option<Arc<Cluster>>,
+    pub disk_tier: Arc<DiskTier>,
     pub board: Arc<StatusBoard>,
     pub security: Arc<Security>,
     pub schema_changes: Arc<SchemaChanges>,

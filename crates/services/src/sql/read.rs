@@ -25,7 +25,7 @@ use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
     Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet, SnapshotSource, SqlError, Usage,
 };
-use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store};
+use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store, tier::DiskError};
 use tollgate_sys::{clock, memory_pool::Reservation};
 
 /// The plans for one query, with and without indexes.
@@ -206,7 +206,7 @@ fn execute_all<'q>(
     let ring = Some(job.service.router.ring());
     let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
     let execute = |query: &Query| {
-        let result = query.execute(partitions, &mut environment, rows_max)?;
+        let result = DiskError::catch(|| query.execute(partitions, &mut environment, rows_max))??;
         let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
         environment.memory_bytes = environment.memory_bytes.saturating_sub(bytes);
         // The rows move from the working memory to a reservation that lasts until they are sent.

@@ -18,7 +18,7 @@ use tollgate_procedures::{
     tasks::{RunTaskEverywhere, RunTaskInPartition, Task},
 };
 use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Usage, Write};
-use tollgate_storage::Store;
+use tollgate_storage::{Store, tier::DiskError};
 
 /// Maximum number of scan passes. Each pass examines only the rows that changed during the previous one, so
 /// the passes normally converge.
@@ -105,9 +105,8 @@ impl WriteTask {
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
             let views = views.into_iter().map(|view| view.rows).collect();
-            if self.transaction.prescan(views, &mut job.environment(&mut job.monitor()))?
-                <= limits::STATEMENT_SCAN_ROWS_MAX
-            {
+            let prescan = || self.transaction.prescan(views, &mut job.environment(&mut job.monitor()));
+            if DiskError::catch(prescan).map_err(SqlError::from)?? <= limits::STATEMENT_SCAN_ROWS_MAX {
                 return Ok(());
             }
         }

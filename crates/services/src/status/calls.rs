@@ -24,6 +24,12 @@ pub struct CallStatus {
     pub procedures: Vec<ProcedureStatus>,
     pub decisions: DecisionStatus,
     pub latency: LatencyStatus,
+    /// Calls that were rolled back and restarted because they needed more partitions.
+    pub restarted: u64,
+    /// Calls that waited, without locks, for rows to be read from disk.
+    pub parked: u64,
+    /// The time spent on work that locks all partitions, in microseconds.
+    pub all_partitions_us: u64,
 }
 
 /// One procedure's calls, by outcome.
@@ -108,13 +114,15 @@ impl CallStatus {
         latency: &Latency,
         short_procedures: &ShortProcedures,
     ) -> CallStatus {
-        let mut counters = Counters::default();
-        board.counters().iter().for_each(|executor| counters.add(executor));
+        let counters = board.counters();
         let histogram = latency.total();
         // Read the registry last, so that it includes every procedure in the counters.
         let registry = router.registry();
         CallStatus {
             procedures: procedures(&registry, &counters, short_procedures),
+            restarted: counters.restarts,
+            parked: counters.parked,
+            all_partitions_us: counters.all_partitions_ns / 1000,
             decisions: DecisionStatus {
                 accepted: counters.accepted,
                 to_review: counters.to_review,

@@ -4,6 +4,7 @@
 
 pub mod call_stats;
 pub mod calls;
+pub mod capacity;
 pub mod connections;
 pub mod consumer_lag;
 pub mod historical_packs;

@@ -6,6 +6,7 @@
 
 use super::{
     calls::CallStatus,
+    capacity::{CapacityStatus, Growth},
     service::{HealthMonitor, ServiceStatus},
     storage::StorageStatus,
 };
@@ -23,6 +24,7 @@ use tollgate_node::{
     peers::{cluster::Cluster, report::ClusterReport},
     ports::port::{Port, Ports, Reason},
     runtime::{
+        disk_tier::DiskTierStats,
         replication::Replication,
         status_board::{RecoveryMetrics, SnapshotMetrics, StatusBoard},
     },
@@ -63,6 +65,7 @@ pub struct ProcessMonitor {
     pub board: Arc<StatusBoard>,
     pub memory_pool: MemoryPool,
     pub cpu_load: CpuLoad,
+    pub growth: Mutex<Growth>,
     /// Process start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
 }
@@ -87,6 +90,8 @@ pub struct NodeStatus {
     pub cluster: Option<ClusterReport>,
     pub calls: CallStatus,
     pub storage: StorageStatus,
+    pub disk_tier: DiskTierStats,
+    pub capacity: CapacityStatus,
     /// One entry per export, stream and partition. Empty on followers.
     pub exports: Vec<PartitionExportStatus>,
     /// The continuous backup status. Present only on a leader with `[backup]` configured.
@@ -183,6 +188,7 @@ pub struct MachineStatus {
 
 impl NodeStatus {
     pub fn gather(source: &StatusSource) -> NodeStatus {
+        let disk_tier = *source.board.disk_tier.lock();
         NodeStatus {
             timestamp_us: clock::wall_us(),
             version: env!("CARGO_PKG_VERSION"),
@@ -195,6 +201,8 @@ impl NodeStatus {
                 &source.short_procedures,
             ),
             storage: StorageStatus::gather(&source.board, &source.router),
+            disk_tier,
+            capacity: CapacityStatus::gather(&source.process, &disk_tier),
             exports: match source.replication.leadership().leader_epoch {
                 Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),

@@ -32,7 +32,12 @@ pub struct TableStatus {
     #[schema(value_type = u16)]
     pub id: TableId,
     pub name: String,
+    /// Rows in memory and on disk.
     pub rows: u64,
+    /// The part of `rows` that is in the disk tier.
+    pub disk_rows: u64,
+    /// Uncompressed size of the rows in the disk tier.
+    pub disk_bytes: u64,
     /// Memory used by the fixed-size part of the rows.
     pub row_bytes: u64,
     /// Memory used by variable-length values.
@@ -96,6 +101,8 @@ impl PartitionStorage {
             let expired = metrics.expired.iter().find(|expired| expired.table == measured.table);
             TableStatus {
                 rows: measured.rows,
+                disk_rows: measured.disk_rows,
+                disk_bytes: measured.disk_bytes,
                 row_bytes: measured.row_bytes,
                 tail_bytes: measured.tail_bytes,
                 index_bytes: measured.index_bytes,
@@ -124,6 +131,8 @@ impl TableStatus {
     /// Adds the statistics of the same table in another partition.
     fn add(&mut self, other: &TableStatus, has_own_rows: bool, has_own_expiry: bool) {
         self.rows += if has_own_rows { other.rows } else { 0 };
+        self.disk_rows += if has_own_rows { other.disk_rows } else { 0 };
+        self.disk_bytes += other.disk_bytes;
         self.row_bytes += other.row_bytes;
         self.tail_bytes += other.tail_bytes;
         self.index_bytes += other.index_bytes;

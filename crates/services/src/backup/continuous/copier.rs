@@ -29,6 +29,8 @@ const CONCURRENT_PIECES: usize = 4;
 pub(super) trait Files: Sync {
     fn offer(&self) -> &Offer;
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()>;
+    /// Returns the expected CRC of a data file, or `None` for other files.
+    fn checksum(&self, name: &str) -> Option<u32>;
 }
 
 /// A callback that receives the number of bytes just written and returns whether to continue.
@@ -104,8 +106,8 @@ impl<'a> Copier<'a> {
             return Ok(None);
         }
         let is_caught_up = snapshots(offer).all(|file| self.is_copied(file));
-        let is_deleted =
-            |file: &&StoredFile| offer.files.iter().all(|offered| offered.file.name != file.name);
+        let offered = offsets(offer);
+        let is_deleted = |file: &&StoredFile| !offered.contains_key(file.name.as_str());
         let deleted: Vec<StoredFile> =
             self.last.iter().flat_map(|last| &last.files).filter(is_deleted).cloned().collect();
         let replaces = !is_caught_up || deleted.is_empty();
@@ -172,8 +174,8 @@ impl<'a> Copier<'a> {
 
     /// Stops tracking files that the node has deleted or replaced with different content.
     fn drop_stale_files(&mut self, offer: &Offer) {
-        let same_bytes =
-            |name: &str| Some(offer.files.iter().find(|offered| offered.file.name == name)?.from);
+        let offered = offsets(offer);
+        let same_bytes = |name: &str| offered.get(name).copied();
         let differs = |file: &StoredFile| same_bytes(&file.name).is_some_and(|from| from != file.bytes());
         let has_gap =
             |last: &Manifest| last.segments().last().is_none_or(|end| same_bytes(&end.name).is_none());
@@ -192,6 +194,9 @@ impl<'a> Copier<'a> {
         on_progress: ProgressCallback<'_>,
     ) -> Result<bool> {
         let name = &file.name;
+        if !self.copied.contains_key(name) {
+            verify(files, file)?;
+        }
         while !self.is_copied(file) {
             let empty = || StoredFile { name: name.clone(), mark: 0, pieces: Vec::new() };
             let mut stored = self.copied.get(name).cloned().unwrap_or_else(empty);
@@ -228,8 +233,26 @@ impl<'a> Copier<'a> {
     }
 }
 
+/// Returns the length of the prefix that the target already has, for each offered file.
+fn offsets(offer: &Offer) -> BTreeMap<&str, u64> {
+    offer.files.iter().map(|offered| (offered.file.name.as_str(), offered.from)).collect()
+}
+
+/// Returns the snapshots and their data files. The node offers the data files first, so a manifest never
+/// lists a snapshot without them.
 fn snapshots(offer: &Offer) -> impl Iterator<Item = &FileState> {
     offer.files.iter().map(|offered| &offered.file).filter(|file| !file.is_segment())
+}
+
+/// Fails if a data file is corrupt. It is uploaded only once, so it would invalidate all later backups.
+fn verify(files: &dyn Files, FileState { name, bytes, .. }: &FileState) -> Result<()> {
+    let Some(expected) = files.checksum(name) else { return Ok(()) };
+    let mut crc = 0;
+    for offset in (0..*bytes).step_by(PIECE_BYTES as usize) {
+        crc = crc32c::crc32c_append(crc, &read(files, name, offset, PIECE_BYTES.min(bytes - offset))?);
+    }
+    ensure!(crc == expected, "the node's data file {name} is corrupt and was not backed up; check the disk");
+    Ok(())
 }
 
 fn read(files: &dyn Files, name: &str, offset: u64, bytes: u64) -> Result<Vec<u8>> {

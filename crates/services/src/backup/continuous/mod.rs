@@ -27,7 +27,7 @@ use std::{
     thread::JoinHandle,
     time::{Duration, Instant},
 };
-use tollgate_cluster::{consensus::LeaderEpoch, disk::RealDisk};
+use tollgate_cluster::consensus::LeaderEpoch;
 use tollgate_config::{Config, StorageLocation};
 use tollgate_node::runtime::{replication::Replication, thread::join};
 use tollgate_sys::{clock, threads::lower_priority};
@@ -132,7 +132,7 @@ impl BackupParts {
 
     fn open(&self, request: &Request) -> Result<Source> {
         let Config { data_dir, partitions, .. } = &*self.config;
-        Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, &RealDisk, request)
+        Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, request)
     }
 }
 
@@ -323,6 +323,10 @@ impl Files for Source {
     }
 
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()> {
-        self.file(name).ok_or(std::io::ErrorKind::NotFound)?.read_at(offset, buffer)
+        self.read(name, offset, buffer)
+    }
+
+    fn checksum(&self, name: &str) -> Option<u32> {
+        self.checksums.get(name).copied()
     }
 }

@@ -28,6 +28,7 @@ fn snapshot(index: u64) -> String {
 #[derive(Default)]
 struct Node {
     files: BTreeMap<String, Vec<u8>>,
+    checksums: BTreeMap<String, u32>,
     now_us: i64,
 }
 
@@ -41,6 +42,10 @@ impl Files for View<'_> {
     fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()> {
         buffer.copy_from_slice(&self.0.files[name][offset as usize..][..buffer.len()]);
         Ok(())
+    }
+
+    fn checksum(&self, name: &str) -> Option<u32> {
+        self.0.checksums.get(name).copied()
     }
 }
 
@@ -311,4 +316,20 @@ fn grow(node: &mut Node, rng: &mut SmallRng) {
         node.files.retain(|name, _| *name == segment(number) || *name == segment(number - 1));
         node.append(&snapshot(number), 50);
     }
+}
+
+#[test]
+fn corrupt_data_file_is_reported_instead_of_uploaded() {
+    let (store, mut node) = (Store::default(), Node::default());
+    let (mut copier, name) = (copier(&store, 1, 60), tollgate_cluster::snapshot::data_file_name(0, 1));
+    node.append(&segment(1), 10);
+    node.back_up(&mut copier).unwrap();
+    node.checksums.insert(name.clone(), crc32c::crc32c(b"good"));
+    node.files.insert(name.clone(), b"gold".to_vec());
+    assert!(node.copy_snapshots(&mut copier).unwrap_err().to_string().contains("is corrupt"));
+    assert!(!node.back_up(&mut copier).unwrap().is_caught_up);
+    node.files.insert(name, b"good".to_vec());
+    assert!(node.copy_snapshots(&mut copier).unwrap());
+    node.back_up(&mut copier).unwrap();
+    assert_eq!(newest(&store), node.files);
 }

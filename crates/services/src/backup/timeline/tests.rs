@@ -72,6 +72,7 @@ impl History {
             created_us: 0,
             state_us,
             manifest: Bytes::new(),
+            files: Vec::new(),
         };
         let snapshots = self.snapshots.iter().map(head).collect();
         let mut timeline = Timeline::new(PARTITIONS, snapshots, -1, until_us);

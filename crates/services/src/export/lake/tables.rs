@@ -19,6 +19,7 @@ use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field, FieldTyp
 use tollgate_node::runtime::executors::READ_SNAPSHOT_TIMEOUT;
 use tollgate_procedures::builtin::exports::{ExportCommit, ExportList};
 use tollgate_schema::value::Value;
+use tollgate_storage::tier::DiskError;
 use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority};
 
 /// Maximum sleep before rechecking the wall clock, which may have been adjusted.
@@ -50,7 +51,7 @@ impl TableExport {
                 stop.wait_until(clock::now() + Duration::from_micros(wait_us as u64));
                 continue;
             };
-            match self.write_period(start_us, stop) {
+            match DiskError::catch(|| self.write_period(start_us, stop)).unwrap_or_else(|it| Err(it.into())) {
                 Ok(()) => {
                     last_us = Some(start_us);
                     backoff.succeeded();
@@ -112,7 +113,7 @@ fn write(
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
     let (time, mut rows) = ([Value::Timestamp(snapshot.time_us)], 0_u64);
-    for row in views.iter().flat_map(|view| view.rows.scan(id)) {
+    for row in views.iter().flat_map(|view| view.rows.stream_rows(id)) {
         if rows.is_multiple_of(4096) && stop.is_stopped() {
             return Ok(None);
         }

@@ -93,7 +93,13 @@ impl Job {
     fn search(&mut self, pack: &str, Erasure { entity, key, .. }: &Erasure) -> Result<ErasureMatches> {
         let (views, registry) = self.snapshot()?;
         let pack = active_pack(&registry, pack)?;
-        Ok(erasure::search(&HistorySnapshot::new(&views), registry.policies(), pack, (entity, key), self)?)
+        Ok(erasure::search(
+            &HistorySnapshot::new(&views, self.scratch()),
+            registry.policies(),
+            pack,
+            (entity, key),
+            self,
+        )?)
     }
 
     fn exporters(&self) -> Vec<Exporter> {

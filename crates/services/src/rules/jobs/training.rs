@@ -36,7 +36,7 @@ impl Job {
         let (mut writer, mut group) = (DatasetWriter::new(&fields, out)?, RowGroup::new(&fields));
         let export =
             HistoryExport { set, active: registry.policies(), catalog, period, now_us: clock::wall_us() };
-        let warnings = export.run(&HistorySnapshot::new(&views), self, &mut |row| {
+        let warnings = export.run(&HistorySnapshot::new(&views, self.scratch()), self, &mut |row| {
             writer.push(&mut group, row).map_err(|error| Abort::user(error.to_string()))
         })?;
         self.check_revoked()?;

@@ -1,0 +1,88 @@
+//! Moves decisions with their labels, reviews and timers to the partition of their first entity, and ledger
+//! entries to that of their holder.
+
+use super::{Mover, homes::Homes};
+use anyhow::{Result, ensure};
+use std::collections::BTreeSet;
+use tollgate_procedures::builtin::tables::{TollgateDecisionsRef, TollgateLedgersRef};
+use tollgate_rules::{
+    decision_id, hex,
+    runtime::{stored_decision::DecisionHeader, system_tables::id_of},
+};
+use tollgate_schema::{record::decode_row, row::RowRef, value::Value};
+use tollgate_storage::key;
+
+const DECISIONS: &str = "TOLLGATE_DECISIONS";
+const LEDGERS: &str = "TOLLGATE_LEDGERS";
+/// The tables that this module moves. All but the first two start with the ID of a decision.
+pub(super) const TABLES: &[&str] =
+    &[DECISIONS, LEDGERS, "TOLLGATE_LABELS", "TOLLGATE_REVIEWS", "TOLLGATE_TIMERS"];
+
+impl Mover<'_> {
+    pub(super) fn decisions(&mut self, drops_duplicates: bool) -> Result<()> {
+        let Some(decisions) = self.catalog.find(DECISIONS) else { return Ok(()) };
+        let (homes, mut dropped, count) = (Homes::new(self.sources[0]), BTreeSet::new(), self.targets.len());
+        self.each_row(DECISIONS, |mover, table, source, row| {
+            let home = mover.home_of_decision(&homes, source, row)?;
+            let unknown =
+                "decisions that retries and labels may not find, because their rules no longer compile";
+            mover.warn(unknown, home.is_none().into());
+            if mover.insert_unique(home.unwrap_or(source % count), table, row)?.is_some() {
+                let id = id_of(TollgateDecisionsRef::from(row).id());
+                ensure!(
+                    drops_duplicates,
+                    "two decisions with the ID {} would be in the same partition, because an event ID was \
+                     used for different entities; pass --drop-duplicate-ids to keep both events but only \
+                     one decision",
+                    hex(&id)
+                );
+                dropped.insert((source, id));
+            }
+            Ok(())
+        })?;
+        self.warn("decisions dropped because of a duplicate ID", dropped.len() as u64);
+        for name in &TABLES[2..] {
+            self.each_row(name, |mover, table, source, row| {
+                let (id, mut encoded) = (id_of(row.tail_value(0).unwrap_or_default()), Vec::new());
+                key::push_text(Some(&id), &mut encoded);
+                let decision = mover.sources[source].reader(decisions).get(&encoded);
+                let Some(decision) = decision.filter(|_| !dropped.contains(&(source, id))) else {
+                    mover.warn("labels, reviews and timers dropped because their decision is gone", 1);
+                    return Ok(());
+                };
+                let home = mover.home_of_decision(&homes, source, decision.row())?;
+                mover.insert(home.unwrap_or(source % count), table, row)
+            })?;
+        }
+        self.ledgers(&homes)
+    }
+
+    fn ledgers(&mut self, homes: &Homes) -> Result<()> {
+        self.each_row(LEDGERS, |mover, table, source, row| {
+            let entry = TollgateLedgersRef::from(row);
+            let home = mover.home(source, homes.keys_of_holder(entry.ledger(), entry.holder()));
+            let unknown =
+                "ledger entries that rules may not find, because the type of their holder is unknown";
+            mover.warn(unknown, home.is_none().into());
+            let target = home.unwrap_or(mover.ring.partition_of_bytes(entry.holder().as_bytes()).into());
+            if mover.insert_unique(target, table, row)?.is_none() {
+                return Ok(());
+            }
+            let mut values = decode_row(mover.catalog.table(table), row);
+            values[0] = Value::Varbinary(decision_id(&hex(&id_of(entry.id())), entry.holder()).to_vec());
+            mover.warn("ledger entries that have a new ID, because theirs was taken", 1);
+            mover.upsert(target, table, &values)
+        })
+    }
+
+    fn home_of_decision(&self, homes: &Homes, source: usize, row: RowRef<'_>) -> Result<Option<usize>> {
+        let header = DecisionHeader::read(TollgateDecisionsRef::from(row).decision())?;
+        Ok(self.home(source, homes.keys_of_decision(&header)))
+    }
+
+    /// Returns the target of the first of `keys` that belongs to `source`.
+    fn home(&self, source: usize, mut keys: impl Iterator<Item = Value>) -> Option<usize> {
+        let key = keys.find(|key| self.old_ring.partition_of_value(key) == Some(source as u16))?;
+        self.ring.partition_of_value(&key).map(usize::from)
+    }
+}

@@ -1,0 +1,168 @@
+//! Moves the retained rows of streams, the views over them, and the positions of their readers.
+//!
+//! Rows are merged by time and get offsets that the stream has never used, so an offset that a client has
+//! stored elsewhere cannot skip rows unnoticed. In each partition, an export or consumer group resumes at the
+//! first row that it had not read.
+
+use super::{Mover, target_of};
+use anyhow::{Result, anyhow};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+};
+use tollgate_procedures::builtin::tables::{TollgateExportsRef, TollgateOffsetsRef};
+use tollgate_schema::{
+    catalog::{TableId, TableKind, TopicSource},
+    value::Value,
+};
+
+const EXPORTS: &str = "TOLLGATE_EXPORTS";
+const OFFSETS: &str = "TOLLGATE_OFFSETS";
+/// The tables that this module moves.
+pub(super) const TABLES: &[&str] = &[EXPORTS, OFFSETS];
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Reader {
+    Export(String),
+    Group { group: String, topic: String },
+}
+
+/// The positions of one reader in one stream.
+#[derive(Default)]
+struct Positions {
+    /// The table that stores the positions, and the time of the latest one.
+    table: TableId,
+    at_us: i64,
+    /// The offset of the first unread row, by source and by target.
+    old: BTreeMap<usize, i64>,
+    new: BTreeMap<usize, u64>,
+    /// The number of rows that were read, but now follow an unread row.
+    repeated: u64,
+}
+
+type Readers = BTreeMap<Reader, Positions>;
+
+impl Mover<'_> {
+    pub(super) fn streams(&mut self) -> Result<()> {
+        let (mut readers, catalog, ring) = (self.readers()?, self.catalog, self.ring);
+        for (id, table) in (0..).zip(&catalog.tables) {
+            match &table.kind {
+                TableKind::Stream { .. } => {
+                    let mut readers = readers.remove(&id).unwrap_or_default();
+                    self.stream(id, &mut readers)?;
+                    readers.iter().try_for_each(|(reader, it)| self.store_positions(id, reader, it))?;
+                }
+                TableKind::View(view) if catalog.table(view.source).is_stream() => {
+                    for (source, store) in self.sources.iter().enumerate() {
+                        store
+                            .copy_groups(id, &mut self.targets, &|row| target_of(ring, table, source, row))
+                            .map_err(|error| anyhow!(error.message(catalog)))?;
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the readers of each stream, and copies the positions that do not refer to a stream.
+    fn readers(&mut self) -> Result<BTreeMap<TableId, Readers>> {
+        let (mut all, catalog) = (BTreeMap::<TableId, Readers>::new(), self.catalog);
+        let stream_named = |name: &str| catalog.find(name).filter(|id| catalog.table(*id).is_stream());
+        let mut add = |stream, reader, table, source, offset, at_us: i64| {
+            let positions = all.entry(stream).or_default().entry(reader).or_default();
+            (positions.table, positions.at_us) = (table, at_us.max(positions.at_us));
+            positions.old.insert(source, offset);
+        };
+        self.each_row(EXPORTS, |mover, table, source, row| {
+            let it = TollgateExportsRef::from(row);
+            match (it.name().split_once('/'), stream_named(it.stream())) {
+                (Some((_, "picture")), _) => mover.insert(0, table, row)?,
+                (None, Some(id)) => {
+                    add(id, Reader::Export(it.name().into()), table, source, it.next_offset(), it.at())
+                }
+                // The rows of a claimed file are not exported yet, and a dropped stream has no rows.
+                _ => {}
+            }
+            Ok(())
+        })?;
+        let stored_topics = self.stored_topics();
+        self.each_row(OFFSETS, |mover, table, _, row| {
+            let it = TollgateOffsetsRef::from(row);
+            let declared = catalog.topics.iter().find(|topic| topic.name == it.topic());
+            if let Some(TopicSource::Stream(name)) = declared.map(|topic| &topic.source)
+                && let Some(stream) = stream_named(name)
+            {
+                let reader = Reader::Group { group: it.group_id().into(), topic: it.topic().into() };
+                add(stream, reader, table, it.part() as usize, it.next_offset(), it.at());
+                return Ok(());
+            }
+            mover.move_offset(&stored_topics, table, row)
+        })?;
+        Ok(all)
+    }
+
+    fn stream(&mut self, id: TableId, readers: &mut Readers) -> Result<()> {
+        let (table, sources) = (self.catalog.table(id), self.sources);
+        if table.is_internal() {
+            // The audit log is in partition 0, and its hash chain includes the offsets.
+            self.targets[0].reset_stream(id, sources[0].stream_bounds(id).0);
+        } else if let Some(end @ 1..) = sources.iter().map(|store| store.stream_bounds(id).1).max() {
+            self.targets.iter_mut().for_each(|store| store.reset_stream(id, end + 1));
+        }
+        let mut rows =
+            Vec::from_iter(sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()));
+        let firsts =
+            rows.iter_mut().zip(0..).filter_map(|(rows, source)| Some(Reverse((rows.peek()?.1, source))));
+        let mut next: BinaryHeap<Reverse<(i64, usize)>> = firsts.collect();
+        while let Some(Reverse((_, source))) = next.pop()
+            && let Some((old_offset, at_us, row)) = rows[source].next()
+        {
+            next.extend(rows[source].peek().map(|(_, at_us, _)| Reverse((*at_us, source))));
+            let target = target_of(self.ring, table, source, row);
+            let offset = self.targets[target].load_stream_row(id, row, at_us);
+            let offset = offset.map_err(|error| anyhow!(error.message(self.catalog)))?;
+            for positions in readers.values_mut() {
+                if positions.old.get(&source).is_some_and(|unread| (old_offset as i64) < *unread) {
+                    positions.repeated += u64::from(positions.new.contains_key(&target));
+                } else {
+                    positions.new.entry(target).or_insert(offset);
+                }
+            }
+            self.progress.add(1);
+        }
+        Ok(())
+    }
+
+    fn store_positions(&mut self, stream: TableId, reader: &Reader, positions: &Positions) -> Result<()> {
+        let name = self.catalog.table(stream).name.as_str();
+        for target in 0..self.targets.len() {
+            let end = self.targets[target].stream_bounds(stream).1;
+            let offset = Value::BigInt(*positions.new.get(&target).unwrap_or(&end) as i64);
+            let at = Value::Timestamp(positions.at_us);
+            match reader {
+                Reader::Export(export) => {
+                    self.upsert(target, positions.table, &[export.as_str().into(), name.into(), offset, at])?;
+                }
+                Reader::Group { group, topic } => {
+                    let (part, epoch) = (Value::Integer(target as i32), Value::Integer(-1));
+                    let values =
+                        [group.as_str().into(), topic.as_str().into(), part, offset, epoch, "".into(), at];
+                    self.upsert(
+                        self.ring.partition_of_bytes(group.as_bytes()).into(),
+                        positions.table,
+                        &values,
+                    )?;
+                }
+            }
+        }
+        let what = match reader {
+            Reader::Export(export) => format!("rows of {name} that export {export} will send again"),
+            Reader::Group { group, .. } => {
+                format!("rows of {name} that consumer group {group} will read again")
+            }
+        };
+        self.warn(&what, positions.repeated);
+        Ok(())
+    }
+}

@@ -1,0 +1,204 @@
+//! Tests of redistribution between stores in memory.
+
+use super::*;
+use tollgate_formats::topic_identity::{declared_id, number_of};
+use tollgate_procedures::builtin::{self, exports};
+use tollgate_registry::{Registry, schema_change::SchemaChange, testing::Database};
+use tollgate_rules::{
+    PolicyName,
+    runtime::labels::{EventLabel, Label},
+};
+use tollgate_schema::catalog::PackDef;
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (id BIGINT NOT NULL, who BIGINT NOT NULL, at TIMESTAMP NOT NULL, label VARCHAR(8));
+    PARTITION TABLE pays ON COLUMN who;
+    CREATE INDEX of_who ON pays (who, at);
+    CREATE STREAM notes PARTITION ON COLUMN who (who BIGINT NOT NULL);";
+
+const POLICY: &str = "
+    policy = 'pay'
+    procedure = 'Pay'
+    event = { table = 'pays', time = 'at', id = 'id', label = 'label' }
+    entities.user = 'who'
+    penalties.heat = { of = 'user', lasts = '7d' }
+    review.a_day = 10
+    alerts.stream = 'notes'
+    otherwise.action = 'PASS'
+    rule = [
+        { name = 'now', when = 'who >= 0', action = 'REVIEW', give = { heat = 1 } },
+        { name = 'later', after = '10m', when = 'who >= 0' },
+    ]";
+
+fn convert(
+    stores: &[Store],
+    partitions: u16,
+    drops_duplicate_ids: bool,
+) -> Result<(Vec<Store>, Vec<String>)> {
+    Repartition { partitions, drops_duplicate_ids }.redistribute(
+        &Vec::from_iter(stores),
+        &|_, _| Ok(()),
+        &mut (),
+    )
+}
+
+fn rows(store: &Store, table: &str) -> Vec<Vec<Value>> {
+    let id = store.catalog().find(table).unwrap();
+    let mut rows = Vec::from_iter(store.scan(id).map(|row| decode_row(store.catalog().table(id), row.row())));
+    rows.sort_by_cached_key(|row| format!("{row:?}"));
+    rows
+}
+
+fn insert(store: &mut Store, table: &str, values: &[Value], now_us: i64) {
+    dynamic::insert(store, store.catalog().find(table).unwrap(), values, now_us).unwrap();
+}
+
+fn empty(ddl: &str) -> Vec<Store> {
+    let registry = Registry::new().schema("test", ddl, []).unwrap();
+    (0..4).map(|_| Store::new(registry.catalog().clone())).collect()
+}
+
+/// Decides and labels `(id, who)` events, then renames the policy.
+fn decided(events: impl Iterator<Item = (i64, i64)>) -> Vec<Store> {
+    let mut database = Database::new(Registry::new());
+    let deploy = |database: &mut Database, policy: String| {
+        let files = vec![("pay.toml".into(), policy), ("schema.sql".into(), SCHEMA.into())];
+        let pack = PackDef { name: "p".into(), files };
+        database.change(SchemaChange::by_pack(database.registry(), &pack, database.now_us).unwrap().0);
+    };
+    deploy(&mut database, POLICY.into());
+    for (id, who) in events {
+        database.call("Pay", (id, who)).unwrap();
+        let label =
+            EventLabel { key: Some(who.to_string()), ..EventLabel::new(id.to_string(), Some("fraud")) };
+        let policy = PolicyName { pack: "p".into(), policy: "pay".into() };
+        database.call_system(&Label { policy, column: None, labels: vec![label] }).unwrap();
+    }
+    deploy(&mut database, POLICY.replace("'pay'", "'renamed'"));
+    let load = |snapshot: &tollgate_storage::ReadSnapshot| {
+        let mut sections = Vec::new();
+        let mut sink = |kind, bytes: &[u8]| {
+            sections.push((kind, bytes.to_vec()));
+            anyhow::Ok(())
+        };
+        snapshot.write(&mut sink).unwrap();
+        Store::load(database.catalog(), sections).unwrap()
+    };
+    database.read_snapshots().iter().map(load).collect()
+}
+
+#[test]
+fn decisions_and_their_records_follow_the_first_entity() {
+    let (original, mut stores) = (decided((0..60).map(|id| (id, id % 40))), None::<Vec<Store>>);
+    for partitions in [16, 1, 7, 4] {
+        let (next, warnings) = convert(stores.as_ref().unwrap_or(&original), partitions, false).unwrap();
+        assert_eq!(warnings, [""; 0]);
+        let ring = Ring::new(partitions);
+        for (partition, store) in (0..).zip(&next) {
+            let expected = (0..60).filter(|id| ring.partition_of_int(id % 40) == partition).count();
+            for table in decisions::TABLES.iter().chain(&["PAYS"]) {
+                assert_eq!(rows(store, table).len(), expected, "{table}");
+            }
+        }
+        stores = Some(next);
+    }
+    for (before, after) in original.iter().zip(&stores.unwrap()) {
+        for table in before.catalog().tables.iter().filter(|table| table.name != "TOLLGATE_COUNTERS") {
+            assert_eq!(rows(before, &table.name), rows(after, &table.name), "{}", table.name);
+        }
+    }
+}
+
+#[test]
+fn duplicate_ids_are_dropped_only_on_request() {
+    let ring = Ring::new(4);
+    let other = (1..99).find(|who| ring.partition_of_int(*who) != ring.partition_of_int(0)).unwrap();
+    let stores = decided([(5, 0), (5, other)].into_iter());
+    assert!(convert(&stores, 1, false).unwrap_err().to_string().contains("--drop-duplicate-ids"));
+    let (merged, warnings) = convert(&stores, 1, true).unwrap();
+    assert_eq!(warnings[0], "decisions dropped because of a duplicate ID: 1");
+    let tables = ["PAYS", "TOLLGATE_LEDGERS", "TOLLGATE_DECISIONS", "TOLLGATE_LABELS"];
+    assert_eq!(tables.map(|table| rows(&merged[0], table).len()), [2, 2, 1, 1]);
+}
+
+#[test]
+fn every_system_table_has_a_placement() {
+    for table in builtin::catalog().tables.iter().filter(|it| !decisions::TABLES.contains(&&*it.name)) {
+        let mut stores = empty("");
+        let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
+            Some(_) => Value::BigInt(0),
+            None => Value::from("00"),
+        };
+        insert(&mut stores[0], &table.name, &Vec::from_iter(table.columns.iter().map(value)), 0);
+        let (stores, _) = convert(&stores, 2, false).unwrap();
+        let is_dropped = ["TOLLGATE_PRODUCERS", "TOLLGATE_EXPORTS"].contains(&&*table.name);
+        assert_eq!(
+            stores.iter().all(|store| rows(store, &table.name).is_empty()),
+            is_dropped,
+            "{}",
+            table.name
+        );
+    }
+}
+
+#[test]
+fn readers_resume_at_their_first_unread_row() {
+    let mut stores = empty(
+        "CREATE STREAM s PARTITION ON COLUMN k (k BIGINT NOT NULL); CREATE TOPIC USING STREAM s;
+         CREATE VIEW v AS SELECT k, COUNT(*) AS n FROM s GROUP BY k;",
+    );
+    let (ring, catalog) = (Ring::new(4), stores[0].catalog().clone());
+    let stream = catalog.find("S").unwrap();
+    for at in 0..200 {
+        insert(&mut stores[usize::from(ring.partition_of_int(at % 50))], "S", &[Value::BigInt(at % 50)], at);
+    }
+    let (at, topic) = (Value::Timestamp(0), Value::from(&*catalog.topics[0].name));
+    for (part, store) in (0..).zip(&mut stores) {
+        store.trim_stream(stream, 3);
+        let [part, offset, end] = [part, 10 * part, store.stream_bounds(stream).1 as i64].map(Value::BigInt);
+        insert(store, "TOLLGATE_EXPORTS", &["behind".into(), "S".into(), offset, at.clone()], 0);
+        let row = ["g".into(), topic.clone(), part, end, Value::Integer(0), "".into(), at.clone()];
+        insert(store, "TOLLGATE_OFFSETS", &row, 0);
+    }
+    let unread = |stores: &[Store]| {
+        let position = |store| exports::position(store, "behind", "S").unwrap();
+        BTreeSet::from_iter(
+            stores.iter().flat_map(|it| it.stream_read(stream, position(it), 200)).map(|row| row.1),
+        )
+    };
+    for partitions in [1, 3, 9] {
+        let (moved, warnings) = convert(&stores, partitions, false).unwrap();
+        assert!(unread(&moved).is_superset(&unread(&stores)));
+        let repeated = unread(&moved).len() - unread(&stores).len();
+        assert_eq!(warnings, [format!("rows of S that export behind will send again: {repeated}")]);
+        assert_eq!(moved.iter().map(|store| store.count(stream)).sum::<u64>(), 188);
+        let ring = Ring::new(partitions);
+        let offsets = rows(&moved[usize::from(ring.partition_of_bytes(b"g"))], "TOLLGATE_OFFSETS");
+        for (partition, store) in moved.iter().enumerate() {
+            assert_eq!(offsets[partition][3], Value::BigInt(store.stream_bounds(stream).1 as i64));
+        }
+        for key in 0..50 {
+            let groups = rows(&moved[usize::from(ring.partition_of_int(key))], "V");
+            assert!(groups.contains(&vec![Value::BigInt(key), Value::BigInt(4)]));
+        }
+    }
+}
+
+#[test]
+fn removed_topic_partitions_are_appended() {
+    let (mut stores, topic) = (empty("CREATE OPAQUE PARTITIONED TOPIC t;"), number_of(&declared_id("t")));
+    for (part, store) in (0..).zip(&mut stores) {
+        insert(store, "TOLLGATE_LOGS", &[topic, part, 12, 15, 1].map(Value::BigInt), 0);
+        let position = [topic, part, 15, 10, 0].map(Value::BigInt);
+        insert(store, "TOLLGATE_BATCHES", &[&position[..], &[Value::Varbinary(vec![1])]].concat(), 0);
+    }
+    let (moved, warnings) = convert(&stores, 2, false).unwrap();
+    assert_eq!(warnings, ["records of topic t that consumers will see as new: 10"]);
+    let numbers = |table| {
+        Vec::from_iter(
+            rows(&moved[1], table).iter().map(|row| [1, 2, 3].map(|at| row[at].as_integer().unwrap())),
+        )
+    };
+    assert_eq!(numbers("TOLLGATE_LOGS"), [[1, 12, 20]]);
+    assert_eq!(numbers("TOLLGATE_BATCHES"), [[1, 15, 10], [1, 20, 15]]);
+}
