@@ -9,7 +9,7 @@ image:
 # Number of nodes: 1, 3 or 5. Three nodes tolerate one failure and five tolerate two. Every node stores all
 # data, so adding nodes does not increase throughput.
 replicas: 3
-# Number of partitions. It cannot be changed after the cluster is initialized.
+# Number of partitions. Changing it later requires `tollgate restore --partitions`.
 partitions: 4
 
 # Resource requests per node. All rows are stored in memory, and a node rejects writes at 80% of memoryMiB to

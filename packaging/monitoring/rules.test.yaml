@@ -213,3 +213,21 @@ tests:
       - eval_time: 29m
         expr: 'count(ALERTS{alertname="TollgateAuditStalled",alertstate="firing"})'
         exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_time_until_full_seconds{job="tollgate",instance="n1",resource="disk"}'
+        values: 900000x9 200000x70
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 79m
+        expr: 'count(ALERTS{alertname="TollgateFillingUp",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_disk_tier_read_errors_total{job="tollgate",instance="n1"}'
+        values: 0x9 1+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateDiskReadErrors",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]

@@ -116,6 +116,21 @@ groups:
             Writes are rejected when free space falls below limits.disk_free_bytes. Enlarge the disk or lower
             snapshot.log_bytes.
           runbook: "docs/operations/runbooks.md#tollgatediskshort"
+      - alert: TollgateFillingUp
+        expr: tollgate_time_until_full_seconds < 3 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The {{ $labels.resource }} of {{ $labels.instance }} will be full within three days."
+          description: "Writes are rejected when it is full. Add capacity or shorten retention."
+          runbook: "docs/operations/runbooks.md#tollgatefillingup"
+      - alert: TollgateDiskReadErrors
+        expr: increase(tollgate_disk_tier_read_errors_total[15m]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot read some of its data files."
+          description: "Calls and queries that need those rows fail. Check the server log and the disk."
+          runbook: "docs/operations/runbooks.md#tollgatediskreaderrors"
       - alert: TollgateSlowCalls
         expr: histogram_quantile(0.99, rate(tollgate_call_duration_seconds_bucket[5m])) > 0.1
         for: 10m

@@ -106,11 +106,11 @@ pub(super) struct Bar(Option<ProgressBar>);
 
 impl Progress for Bar {
     fn begin(&mut self, phase: &'static str, bytes: u64) {
-        let style =
-            ProgressStyle::with_template("{msg:8} {bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}");
-        let style = style.expect("the progress template should be valid");
-        self.clear();
-        self.0 = Some(ProgressBar::new(bytes).with_style(style).with_message(phase));
+        self.show("{msg:8} {bar:40} {bytes}/{total_bytes} {bytes_per_sec} {eta}", phase, bytes);
+    }
+
+    fn begin_rows(&mut self, phase: &'static str, rows: u64) {
+        self.show("{msg:8} {bar:40} {human_pos}/{human_len} rows {eta}", phase, rows);
     }
 
     fn add(&mut self, bytes: u64) {
@@ -119,6 +119,12 @@ impl Progress for Bar {
 }
 
 impl Bar {
+    fn show(&mut self, template: &str, phase: &'static str, total: u64) {
+        let style = ProgressStyle::with_template(template).expect("the progress template should be valid");
+        self.clear();
+        self.0 = Some(ProgressBar::new(total).with_style(style).with_message(phase));
+    }
+
     fn clear(&mut self) {
         self.0.take().iter().for_each(ProgressBar::finish_and_clear);
     }

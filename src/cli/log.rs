@@ -18,7 +18,7 @@ use tollgate_cluster::{
     snapshot,
 };
 use tollgate_node::runtime::{
-    directory, log_repair,
+    directory, disk_tier, log_repair,
     recover::{self, Blocks},
     upgrade,
 };
@@ -127,11 +127,19 @@ fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
     partitions.try_for_each(|(partition, blocks)| check_snapshot(partition, log, &blocks, &snapshots))
 }
 
-/// Checks that a partition's newest valid snapshot is consistent with the log.
+/// Checks that a partition's newest valid snapshot is consistent with the log, and that its data files are
+/// intact.
 fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapshots: &Path) -> Result<()> {
     let newest = snapshot::open_latest(&RealDisk, snapshots, partition, u64::MAX)?;
     for invalid in &newest.invalid {
         print_line(&format!("{invalid}; recovery will use an older snapshot and replay more of the log"))?;
+    }
+    for &file in newest.snapshot.iter().flat_map(|snapshot| &snapshot.head.files) {
+        disk_tier::verify_file(
+            &RealDisk,
+            &snapshots.join(snapshot::data_file_name(partition, file.id)),
+            file,
+        )?;
     }
     recover::check(log, blocks, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
 }

@@ -6,7 +6,7 @@ use super::{
 };
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use serde_json::{Map, Value as Json};
+use serde_json::{Map, Value as Json, json};
 use std::{collections::BTreeMap, net::SocketAddr, process::ExitCode};
 use tollgate_client::{Connection, ResultTable, ServerAddress, http};
 use tollgate_schema::value::Value;
@@ -65,7 +65,8 @@ impl Status {
         let overview = Overview::read(&mut connection)?;
         ensure!(overview.is_same_node(&status), DifferentNodes { http: http.clone(), volt });
         let statistics = statistics(&mut connection, overview.host_id)?;
-        Ok(Report { statistics, catalog: call_system(&mut connection, "@SystemCatalog", &["TABLES"])? })
+        let catalog = call_system(&mut connection, "@SystemCatalog", &["TABLES"])?;
+        Ok(Report { statistics, catalog, status })
     }
 
     fn print(&self, http: &ServerAddress, health: &Json, report: Option<&Report>) -> Result<()> {
@@ -75,9 +76,13 @@ impl Status {
                 .map(|(selector, table)| (selector.to_lowercase(), table_json(table)["rows"].clone()))
                 .collect();
             line.insert("health".to_string(), health.clone());
+            if let Some(Report { status, .. }) = report {
+                line.extend(["disk_tier", "capacity"].map(|key| (key.to_string(), status[key].clone())));
+                line.insert("storage".to_string(), json!({ "tables": status["storage"]["tables"] }));
+            }
             return print_json(&Json::Object(line));
         }
-        let tables = report.map(|report| text(&report.statistics, &report.catalog)).unwrap_or_default();
+        let tables = report.map(text).unwrap_or_default();
         print_line(format!("{http}  {}\n\n{tables}", health_text(health)).trim_end())
     }
 }
@@ -85,6 +90,8 @@ impl Status {
 struct Report {
     statistics: BTreeMap<&'static str, ResultTable>,
     catalog: ResultTable,
+    /// The response of `/api/v1/status`.
+    status: Json,
 }
 
 /// The identity of the node behind a VoltDB connection.
@@ -210,10 +217,10 @@ fn details(health: &Json, parts: &mut Vec<String>) {
     }
 }
 
-fn text(statistics: &BTreeMap<&'static str, ResultTable>, catalog: &ResultTable) -> String {
+fn text(Report { statistics, catalog, status }: &Report) -> String {
     let parts = [
-        general(statistics),
-        tables(&statistics["TABLE"], &statistics["INDEX"], catalog),
+        general(statistics) + &tiers(status).unwrap_or_default(),
+        tables(&statistics["TABLE"], &statistics["INDEX"], catalog, status),
         procedures(&statistics["PROCEDURE"]),
         latency(&statistics["LATENCY"]),
     ];
@@ -243,8 +250,43 @@ fn general(statistics: &BTreeMap<&'static str, ResultTable>) -> String {
     )
 }
 
+fn table_statuses(status: &Json) -> impl Iterator<Item = &Json> {
+    status["storage"]["tables"].as_array().into_iter().flatten()
+}
+
+/// Formats the use of memory and disk. Returns `None` if the server's version has no disk tier.
+fn tiers(status: &Json) -> Option<String> {
+    let rows = |key: &str| table_statuses(status).filter_map(|table| table[key].as_u64()).sum::<u64>();
+    let bytes = |section: &str, key: &str| status[section][key].as_u64().map(bytes_text);
+    let count = |key: &str| status["disk_tier"][key].as_u64().map(grouped);
+    let outlook = |projection: &Json| match projection["full_in_s"].as_u64() {
+        Some(0) => "full".to_string(),
+        Some(seconds) => format!("full in {}", duration_text(seconds)),
+        None if projection["growth_bytes_per_s"].is_null() => "time until full not yet known".to_string(),
+        None => "not projected to become full".to_string(),
+    };
+    Some(format!(
+        "memory: {} rows, {} of {} used, {}\n\
+         disk:   {} rows, {} in data files, {} free, {}\n\
+         cache:  {} of {}, {} hits, {} misses, {} read errors\n",
+        grouped(rows("rows").saturating_sub(rows("disk_rows"))),
+        bytes("process", "memory_used_bytes")?,
+        bytes("process", "memory_limit_bytes")?,
+        outlook(&status["capacity"]["memory"]),
+        grouped(rows("disk_rows")),
+        bytes("disk_tier", "bytes")?,
+        bytes("machine", "disk_free_bytes")?,
+        outlook(&status["capacity"]["disk"]),
+        bytes("disk_tier", "cache_bytes")?,
+        bytes("disk_tier", "cache_capacity_bytes")?,
+        count("cache_hits")?,
+        count("cache_misses")?,
+        count("read_errors")?,
+    ))
+}
+
 /// Formats table sizes, summed over partitions. The rows of a replicated table are counted once.
-fn tables(tables: &ResultTable, indexes: &ResultTable, catalog: &ResultTable) -> String {
+fn tables(tables: &ResultTable, indexes: &ResultTable, catalog: &ResultTable, status: &Json) -> String {
     let is_replicated = |name: &str| {
         let has_name = |row: &&Vec<Value>| catalog.text(row, "TABLE_NAME") == Some(name);
         catalog.rows.iter().find(has_name).is_some_and(|row| {
@@ -265,9 +307,17 @@ fn tables(tables: &ResultTable, indexes: &ResultTable, catalog: &ResultTable) ->
         let Some(name) = indexes.text(row, "TABLE_NAME") else { continue };
         sums.entry(name).or_default().2 += unsigned(indexes, row, "MEMORY_ESTIMATE") << 10;
     }
-    let mut grid = Grid::new(&["table", ">rows", ">memory", ">indexes"]);
+    let mut grid = Grid::new(&["table", ">rows", ">memory", ">indexes", ">rows on disk"]);
     for (name, (rows, bytes, index_bytes)) in sums {
-        grid.row(vec![name.to_string(), grouped(rows), bytes_text(bytes), bytes_text(index_bytes)]);
+        let table = table_statuses(status).find(|table| table["name"] == name);
+        let disk_rows = grouped(table.and_then(|table| table["disk_rows"].as_u64()).unwrap_or(0));
+        grid.row(vec![
+            name.to_string(),
+            grouped(rows),
+            bytes_text(bytes),
+            bytes_text(index_bytes),
+            disk_rows,
+        ]);
     }
     grid.render()
 }
@@ -324,7 +374,6 @@ fn latency(latency: &ResultTable) -> String {
 mod tests {
     use super::*;
     use expect_test::expect;
-    use serde_json::json;
     use tollgate_api_volt::system_tables::{catalog, info::*, statistics};
     use tollgate_client::CallResponse;
     use tollgate_schema::{
@@ -391,19 +440,30 @@ mod tests {
         let catalog = catalog::respond(catalog::Selector::Tables, &catalog, &[], &[]);
         let catalog =
             CallResponse::decode(&Response::success(1, catalog.tables())).unwrap().into_first_table();
+        let status = json!({
+            "storage": { "tables": [{ "name": "CARDS", "rows": 1_234, "disk_rows": 1_200 }] },
+            "process": { "memory_used_bytes": 2 << 20, "memory_limit_bytes": 8 << 20 },
+            "machine": { "disk_free_bytes": 1 << 30 },
+            "disk_tier": { "bytes": 4096, "cache_bytes": 1024, "cache_capacity_bytes": 2048, "cache_hits": 9,
+                "cache_misses": 3, "read_errors": 2 },
+            "capacity": { "memory": { "growth_bytes_per_s": 0 }, "disk": { "full_in_s": 90_000 } },
+        });
         expect![[r#"
             partitions 0, connections 0, resident 3.0 MiB, log segments 0 (0 in use), pending writes 0 bytes
+            memory: 34 rows, 2.0 MiB of 8.0 MiB used, not projected to become full
+            disk:   1,200 rows, 4.0 KiB in data files, 1.0 GiB free, full in 1 d 1 h
+            cache:  1.0 KiB of 2.0 KiB, 9 hits, 3 misses, 2 read errors
 
-            table      rows   memory  indexes
-            CARDS     1,234  2.0 MiB  2.0 KiB
-            STATIONS     17  2.0 MiB  0 bytes
+            table      rows   memory  indexes  rows on disk
+            CARDS     1,234  2.0 MiB  2.0 KiB         1,200
+            STATIONS     17  2.0 MiB  0 bytes             0
 
             procedure       calls  mean us  aborts  failures
             ValidateEntry  12,000      2.0       2         0
 
             last interval: 2,000 calls per second, p50 1.500 ms, p99 0.000 ms, p99.9 0.000 ms, max 0.000 ms
         "#]]
-        .assert_eq(&text(&statistics, &catalog));
+        .assert_eq(&text(&Report { statistics, catalog, status }));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use tollgate_node::{
         port::{Ports, TlsFailureHook},
     },
     runtime::{
-        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
+        clock_monitor::ClockMonitor, disk_tier::DiskTier, executors::Executors, replication::Replication,
         snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
     },
     security::{Origin, Security},
@@ -72,11 +72,14 @@ impl Core {
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
         let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
-        let memory_pool =
-            MemoryPool::new(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
+        let memory_max = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
+        if memory_max > 0 {
+            tollgate_storage::set_summary_capacity(memory_max / 8);
+        }
+        let memory_pool = MemoryPool::new(memory_max);
         let watchdog =
             Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
-        let (config, board) = (Arc::new(config), Arc::new(StatusBoard::new(executors.count())));
+        let (config, board) = (Arc::new(config), Arc::new(StatusBoard::default()));
         let data_config = Arc::new(ReplicatedConfig::new(&config));
         let schema_changes = Arc::new(SchemaChanges::new(
             router.clone(),
@@ -119,7 +122,7 @@ pub(super) struct Services {
 }
 
 impl Services {
-    pub(super) fn new(core: &Core) -> Result<Services> {
+    pub(super) fn new(core: &Core, disk_tier: Arc<DiskTier>) -> Result<Services> {
         let security = Arc::new(Security::new(
             core.config.clone(),
             core.data_config.clone(),
@@ -141,10 +144,12 @@ impl Services {
             board: core.board.clone(),
             memory_pool: core.memory_pool.clone(),
             cpu_load: CpuLoad::start(),
+            growth: Default::default(),
             started_ms: core.identity.started_ms,
         });
         let sql = Arc::new(sql_service(core, change_control.clone()));
         let rules = Arc::new(RulesService {
+            disk_tier,
             config: core.config.clone(),
             router: core.router.clone(),
             executors: core.executors.clone(),

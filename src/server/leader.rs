@@ -21,7 +21,7 @@ use tollgate_api_kafka::KafkaPort;
 use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
 use tollgate_node::{
-    runtime::{executor::Input, replication::Leadership, thread::guarded},
+    runtime::{replication::Leadership, thread::guarded},
     security::Security,
 };
 use tollgate_registry::schema_change::{CONFIGURED_AT_START, SchemaChange};
@@ -74,7 +74,8 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
 /// Applies the cluster-wide pause state to the router.
 pub(super) fn sync_pause_state(core: &Core) {
     if core.cluster.is_some() {
-        core.router.pause(core.replication.read(Consensus::is_paused));
+        // Under the lock, so that a stale value cannot overwrite a concurrent `@Pause` or `@Resume`.
+        core.replication.read(|consensus| core.router.pause(consensus.is_paused()));
     }
 }
 
@@ -135,6 +136,8 @@ impl LeaderTasks {
     async fn take_over(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let core = &self.core;
         self.wait_for_partitions().await?;
+        let is_upgrading = core.cluster.as_ref().is_some_and(|it| it.unfinished_upgrade().is_some());
+        core.router.registry().defer_derived_tables(is_upgrading);
         let timestamp_us = schemas_timestamp_us(core);
         self.had_older_files.store(timestamp_us.is_none(), Relaxed);
         let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;
@@ -195,7 +198,7 @@ impl LeaderTasks {
         }
         let rows = data_config.get().session_rows;
         for partition in 0..executors.partitions() {
-            executors.send(executors.owner_of(partition), Input::SetSessionLimit { partition, rows })?;
+            executors.visit(partition, move |partition| partition.sessions_max = rows)?;
         }
         Ok(())
     }

@@ -4,6 +4,7 @@
 mod components;
 mod contexts;
 mod leader;
+mod net;
 mod security;
 mod tasks;
 
@@ -11,8 +12,10 @@ use anyhow::{Context, Result};
 use components::{Core, Services};
 use crossbeam::channel::{Receiver, unbounded};
 use leader::LeaderTasks;
+use net::NetworkThreads;
 use parking_lot::{Mutex, RwLock};
 use std::{
+    collections::BTreeSet,
     net::SocketAddr,
     sync::{Arc, Weak},
     thread::JoinHandle,
@@ -20,14 +23,11 @@ use std::{
 };
 use tokio::{
     net::{TcpListener, TcpSocket},
-    runtime::Handle,
     sync::mpsc,
 };
 use tollgate_api_http::recovering;
-use tollgate_api_volt::SystemState;
 use tollgate_cluster::{
     consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
-    disk::RealDisk,
     log::{self, LogBatch, LogWriter},
 };
 use tollgate_config::{Config, Durability, limits};
@@ -50,12 +50,11 @@ use tollgate_node::{
     },
     runtime::{
         clock_monitor::ClockMonitor,
-        directory::DataDirectory,
-        executor::{Executor, ExecutorContext, ExecutorMailbox, Input},
+        directory::{self, DataDirectory},
+        disk_tier,
+        executor::{self, ExecutorContext},
         executors::Executors,
         log_end, log_thread,
-        mailbox::{Helper, RunOn},
-        progress_monitor::ProgressMonitor,
         recover::{NodeState, Recovery},
         recovery_progress::RecoveryProgress,
         replication::Replication,
@@ -69,11 +68,10 @@ use tollgate_node::{
 };
 use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_rules::formats::tokens;
-use tollgate_schema::{fingerprint::LegacyCatalogs, ring::Ring};
+use tollgate_schema::fingerprint::LegacyCatalogs;
 use tollgate_services::{
     backup::continuous::{BackupParts, BackupStatus, BackupThread},
     export::ExportedStreams,
-    rules::background,
     schema_registry::Schemas,
     status::{
         identity::NodeIdentity,
@@ -98,18 +96,11 @@ pub struct Node {
     pub kafka_address: SocketAddr,
     pub postgres_address: SocketAddr,
     threads: Threads,
-    net: NetThread,
+    net: NetworkThreads,
     leader_tasks: Arc<LeaderTasks>,
     _exported: Arc<ExportedStreams>,
     // Holds the directory lock for the lifetime of the server.
     _directory: DataDirectory,
-}
-
-struct NetThread {
-    runtime: Handle,
-    stop: tokio::sync::oneshot::Sender<()>,
-    thread: JoinHandle<()>,
-    monitor: ProgressMonitor,
 }
 
 impl Node {
@@ -127,8 +118,7 @@ impl Node {
         check_features(&config)?;
         let token_key = config.token_key()?;
         tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
-        open_files::raise_for_connections(config.limits.connections, limits::EXTRA_CONNECTIONS);
-        open_files::restrict_umask();
+        configure_process(&config);
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
             directory.record_compiled_schemas(&registry)?;
@@ -188,7 +178,7 @@ impl Node {
         // Startup warnings are visible by the time the node reports that it is healthy.
         logging::flush();
         let net =
-            start_net(listeners, core.clone(), services.clone(), &threads, leader_tasks.clone(), relays)?;
+            NetworkThreads::start(listeners, core.clone(), services.clone(), leader_tasks.clone(), relays)?;
         let (volt_address, http_address, kafka_address, postgres_address) =
             (addresses.volt, addresses.http, addresses.kafka, addresses.postgres);
         let recovery_ms = started.elapsed().as_millis() as u64;
@@ -255,13 +245,9 @@ impl Node {
         let deadline = clock::now() + SHUTDOWN_TIMEOUT;
         core.router.stop();
         core.cluster.iter().for_each(|cluster| cluster.stop());
-        drop(net.monitor);
-        let _ = net.stop.send(());
-        join(net.thread, deadline);
+        net.stop(deadline);
         threads.snapshots.stop(deadline);
-        for mailbox in core.executors.mailboxes() {
-            mailbox.put(Input::Stop, RunOn::Owner);
-        }
+        core.executors.stop();
         threads.executors.into_iter().for_each(|thread| join(thread, deadline));
         threads
             .backup
@@ -274,6 +260,13 @@ impl Node {
         services.tracer.iter().for_each(|tracer| tracer.stop());
         tracing::info!("stopped");
     }
+}
+
+/// Sets the open file limit, the umask and the use of huge pages.
+fn configure_process(config: &Config) {
+    open_files::raise_for_connections(config.limits.connections, config.extra_files_per_port());
+    open_files::restrict_umask();
+    allocator::adapt_to_limit(usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes));
 }
 
 /// Checks that this build has the Cargo features that the configuration requires.
@@ -290,8 +283,6 @@ const FINAL_BACKUP_TIMEOUT: Duration = Duration::from_millis(800);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time that a stopping leader waits for a follower that can take over.
 const SUCCESSOR_TIMEOUT: Duration = Duration::from_secs(1);
-/// Time limit for responding to in-flight calls at shutdown.
-const IN_FLIGHT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Transfers leadership, then forwards calls until the clients have disconnected.
 async fn drain(cluster: &Cluster, replication: &Replication, ports: &Ports) {
@@ -319,7 +310,7 @@ struct NodeData {
     clock: Arc<ClockMonitor>,
 }
 
-/// Size of the log tail cached in memory for replication to followers.
+/// Maximum size of the log tail cached in memory for replication to followers.
 const RECENT_LOG_BYTES: usize = 64 << 20;
 
 fn recover(
@@ -330,12 +321,14 @@ fn recover(
 ) -> Result<NodeData> {
     let legacy =
         LegacyCatalogs::new(directory.legacy_schema().into_iter().chain([registry.declared().clone()]));
-    let snapshots = SnapshotDirectory {
-        disk: Arc::new(RealDisk),
-        path: directory.snapshots(),
-        database: directory.database(),
-        legacy: Arc::new(legacy),
-    };
+    let (path, memory_bytes) = (directory.snapshots(), config.limits.memory_bytes);
+    let snapshots = SnapshotDirectory::open(path, directory.database(), Arc::new(legacy), memory_bytes);
+    snapshots.tier.reserve_disk_space(config.limits.disk_free_bytes);
+    if directory.member.is_some() && !directory::is_upgraded(&config.data_dir) {
+        // A rolling upgrade may be in progress: see `snapshot_source`.
+        snapshots.tier.select(BTreeSet::new(), 0);
+    }
+    let recent_log_bytes = RECENT_LOG_BYTES.min(snapshots.tier.memory_limit_bytes as usize / 16);
     // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
     let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
@@ -344,7 +337,7 @@ fn recover(
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
     let state = recovery.run(&log, through_index)?;
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
-    let recent_bytes_max = if config.cluster.is_enabled() { RECENT_LOG_BYTES } else { 0 };
+    let recent_bytes_max = if config.cluster.is_enabled() { recent_log_bytes } else { 0 };
     let (name, election_timeout_ms) = (config.cluster.name.clone(), config.cluster.election_timeout_ms);
     let mut consensus = Consensus::new(
         MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
@@ -357,6 +350,9 @@ fn recover(
     let batch = LogBatch { groups: first.appends };
     writer.append(&batch).and_then(|()| writer.sync())?;
     directory.mark_log_started()?;
+    if !config.cluster.is_enabled() {
+        directory::finish_upgrade(&config.data_dir)?;
+    }
     consensus.persisted(batch.ready_number());
     let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
     Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
@@ -383,9 +379,8 @@ fn prepare_memory(config: &Config) {
     }
 }
 
-/// Handles to all threads except the network thread.
+/// Handles to all threads except the network threads.
 struct Threads {
-    helper: Arc<Helper>,
     executors: Vec<JoinHandle<()>>,
     log: JoinHandle<()>,
     snapshots: SnapshotThread,
@@ -406,9 +401,7 @@ impl Threads {
     ) -> Result<(Arc<Core>, Arc<Services>, Threads)> {
         let NodeData { state, member, consensus, writer, clock } = data;
         let NodeState { partitions, snapshots: files, report } = state;
-        let helper = Arc::new(Helper::default());
-        let mailboxes = (0..config.executor_count()).map(|_| Arc::new(ExecutorMailbox::new(helper.clone())));
-        let executors = Executors::new(mailboxes.collect(), config.partitions);
+        let executors = Executors::new(config.executor_count(), config.partitions);
         let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
         let (send_queues, (to_fetch, offers)) = (Arc::new(SendQueues::default()), mpsc::unbounded_channel());
         let replication =
@@ -443,7 +436,7 @@ impl Threads {
             core.cluster = Some(Arc::new(cluster));
             leader::check(&core, partitions[0].store())?;
         }
-        let services = Services::new(&core)?;
+        let services = Services::new(&core, files.directory.tier.clone())?;
         security::check(&config, &services.security, directory, partitions[0].store(), &addresses)?;
         let retention = core.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
@@ -456,15 +449,14 @@ impl Threads {
             socket,
             send_queues,
             offers,
+            backpressure: core.router.backpressure.clone(),
             snapshots: files.directory.clone(),
             snapshot_requests: to_snapshots.clone(),
             retention: retention.clone(),
         });
-        let spares = writer.preallocator();
-        let source = SnapshotSource { config: config.clone(), executors, board, replication, spares };
+        let source = snapshot_source(&core, &writer);
         let growth = LogGrowth::new(report.log_bytes);
         let threads = Threads {
-            helper,
             log: start_log(&core, writer, log_requests)?,
             executors: start_executors(&core, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
@@ -473,6 +465,30 @@ impl Threads {
             peers: transport.map(PeersThread::start).transpose()?,
         };
         Ok((Arc::new(core), Arc::new(services), threads))
+    }
+}
+
+fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
+    let (router, cluster) = (core.router.clone(), core.cluster.clone());
+    let tiered_tables = move || {
+        // A member of an earlier release could not load this node's snapshots if they had data files.
+        if cluster
+            .as_ref()
+            .is_some_and(|cluster| cluster.report().upgrade_blocker(disk_tier::CLUSTER_VERSION).is_some())
+        {
+            return BTreeSet::new();
+        }
+        let registry = router.registry();
+        disk_tier::tiered_tables(registry.catalog(), registry.policies())
+    };
+    SnapshotSource {
+        config: core.config.clone(),
+        executors: core.executors.clone(),
+        board: core.board.clone(),
+        replication: core.replication.clone(),
+        spares: writer.preallocator(),
+        backpressure: core.router.backpressure.clone(),
+        tiered_tables: Box::new(tiered_tables),
     }
 }
 
@@ -518,48 +534,18 @@ fn start_executors(
         partition.digest_publisher.clone_from(&comparer);
         partition.attach_high_watermarks(core.high_watermarks.clone());
     }
-    let engines =
-        assign_partitions(partitions, executors.count(), &router.shared_registry(), &router.shared_ring());
-    let context = Arc::new(ExecutorContext {
+    let engine = Engine::new(router.shared_registry(), router.shared_ring(), partitions);
+    let context = ExecutorContext {
         executors: executors.clone(),
+        registry: router.shared_registry(),
         board: core.board.clone(),
-        high_watermarks: core.high_watermarks.clone(),
         watchdog: core.watchdog.clone(),
         short_procedures: core.short_procedures.clone(),
         retention,
         is_in_cluster: config.cluster.is_enabled(),
-        defers_long_calls: false.into(),
-    });
-    let start = |(number, engine): (usize, Engine)| {
-        let (mailbox, net_core) = (executors.mailboxes()[number].clone(), config.net_core);
-        mailbox.set_worker(Executor::new(number, engine, Box::new(replication.clone()), context.clone()));
-        spawn("executor", move || {
-            // The network thread does much of the first executor's work, so that executor is not pinned.
-            if net_core && number > 0 {
-                threads::pin_to(CpuSet::Others);
-            }
-            mailbox.work(Duration::from_millis(limits::EXECUTOR_TICK_MS));
-            Ok(())
-        })
+        net_core: config.net_core,
     };
-    engines.into_iter().enumerate().map(start).collect()
-}
-
-/// Creates one engine per executor and assigns partition `p` to executor `p % count`.
-fn assign_partitions(
-    partitions: Vec<Partition>,
-    count: usize,
-    registry: &Arc<SharedRegistry>,
-    ring: &Arc<Ring>,
-) -> Vec<Engine> {
-    let total = partitions.len();
-    let mut slots: Vec<Vec<Option<Partition>>> =
-        (0..count).map(|_| (0..total).map(|_| None).collect()).collect();
-    for partition in partitions {
-        let id = usize::from(partition.id);
-        slots[id % count][id] = Some(partition);
-    }
-    slots.into_iter().map(|slots| Engine::new(registry.clone(), ring.clone(), slots)).collect()
+    executor::start(engine, Box::new(replication.clone()), context)
 }
 
 fn log_config(config: &Config, directory: &DataDirectory) -> log::LogConfig {
@@ -586,121 +572,28 @@ async fn report_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progre
     }
 }
 
-/// Starts the network thread, which serves all client ports and also runs executor work.
-fn start_net(
-    listeners: Listeners,
-    core: Arc<Core>,
-    services: Arc<Services>,
-    threads: &Threads,
-    leader_tasks: Arc<LeaderTasks>,
-    relays: mpsc::Receiver<IncomingRelay>,
-) -> Result<NetThread> {
-    let (net_core, helper) = (core.config.net_core, threads.helper.clone());
-    let addresses = listeners.addresses()?;
-    let Listeners { runtime, volt, http, kafka, postgres } = listeners;
-    let (volt, kafka) = {
-        let _context = runtime.enter();
-        let volt = volt
-            .listen(listeners::BACKLOG)
-            .with_context(|| listeners::address_in_use(addresses.volt, "listen.volt"))?;
-        let kafka = kafka.listen(listeners::BACKLOG);
-        (volt, kafka.with_context(|| listeners::address_in_use(addresses.kafka, "listen.kafka"))?)
-    };
-    let handle = runtime.handle().clone();
-    let Core { executors, watchdog, replication, .. } = &*core;
-    let monitor =
-        ProgressMonitor::start(handle.clone(), executors.clone(), watchdog.clone(), replication.clone())?;
-    let (stop, stopped) = tokio::sync::oneshot::channel();
-    let thread = spawn("net", move || {
-        if net_core {
-            threads::pin_to(CpuSet::First);
-        }
-        runtime.block_on(async move {
-            let volt_context = contexts::volt(&core, &services);
-            let system_state =
-                SystemState::new(contexts::system_procedures(&core, &services, volt_context.clients.clone()));
-            let admin = contexts::http_admin(&core, &services, leader_tasks.kafka.clone());
-            let (executors, replication) = (core.executors.clone(), core.replication.clone());
-            let help = tokio::spawn(async move {
-                helper.help(executors.mailboxes(), |round| replication.gather(round)).await
-            });
-            let system_watch = tokio::spawn(system_state.clone().watch());
-            let volt = tokio::spawn(tollgate_api_volt::serve(volt, volt_context, system_state.clone()));
-            let http = tokio::spawn(tollgate_api_http::serve(
-                http,
-                contexts::http(&core, &services),
-                system_state.clone(),
-                admin,
-            ));
-            let kafka = tokio::spawn(leader_tasks.kafka.clone().serve(kafka));
-            let postgres =
-                tokio::spawn(tollgate_api_postgres::serve(postgres, contexts::postgres(&core, &services)));
-            if core.cluster.is_some() {
-                tokio::spawn(leader_tasks.clone().follow_leadership());
-            }
-            if core.config.durability == Durability::Sync {
-                tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
-            }
-            let rules = tokio::spawn(background::run(services.rules.clone()));
-            let tasks = tokio::spawn(tasks::run(tasks::Scheduler::new(&core, &services)));
-            let watch = tokio::spawn(run_maintenance(
-                core.clone(),
-                services.status.process.clone(),
-                leader_tasks.clone(),
-            ));
-            let relays =
-                tokio::spawn(security::accept_relays(core.clone(), services.clone(), system_state, relays));
-            let tls = services.ports.tls.clone();
-            tokio::spawn(security::renew_certificates(core.config.clone(), tls, core.cluster.clone()));
-            tokio::spawn(services.security.clone().run(core.cluster.clone()));
-            // This completes when the node is stopped or dropped.
-            let _ = stopped.await;
-            rules.abort();
-            tasks.abort();
-            relays.abort();
-            volt.abort();
-            http.abort();
-            kafka.abort();
-            postgres.abort();
-            leader_tasks.kafka.close();
-            let _ =
-                tokio::time::timeout(IN_FLIGHT_TIMEOUT, finish_in_flight_calls(&core, &services.ports)).await;
-            watch.abort();
-            system_watch.abort();
-            help.abort();
-        });
-        // Close the remaining connections and give blocking tasks a short grace period.
-        runtime.shutdown_timeout(Duration::from_millis(200));
-        Ok(())
-    })?;
-    Ok(NetThread { runtime: handle, stop, thread, monitor })
-}
-
-/// Waits until the calls accepted before shutdown have received their responses.
-async fn finish_in_flight_calls(core: &Core, ports: &Ports) {
-    const FLUSH_DELAY: Duration = Duration::from_millis(20);
-    // Forwarded calls are not tracked, so a follower waits for the full timeout.
-    if core.replication.leadership().remote_leader.is_some() {
-        return std::future::pending().await;
-    }
-    let _ = core.executors.wait_for(Engine::is_settled).await;
-    tokio::time::sleep(FLUSH_DELAY).await;
-    while ports.kafka.connection_count() + ports.postgres.connection_count() > 0 {
-        tokio::time::sleep(FLUSH_DELAY).await;
-    }
-}
-
 /// Periodically checks resource usage, clocks, the pause state and configuration changes.
 async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_tasks: Arc<LeaderTasks>) {
     let mut ticker = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
+    let mut upgrading = core.cluster.as_ref();
     loop {
         ticker.tick().await;
         check_usage(&core, process.usage(), &mut buffers);
+        process.sample_growth(&core.router.registry());
         core.clock.check(&core.replication, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
         core.cluster.iter().for_each(|cluster| cluster.check_clock_skew());
         leader_tasks.apply_file_changes().await;
+        if upgrading
+            .take_if(|it| it.report().leader().is_some() && it.unfinished_upgrade().is_none())
+            .is_some()
+        {
+            let path = core.config.data_dir.clone();
+            tokio::task::spawn_blocking(move || {
+                directory::finish_upgrade(&path).inspect_err(|error| tracing::warn!("{error:#}"))
+            });
+        }
     }
 }
 
@@ -713,8 +606,14 @@ fn check_usage(core: &Core, usage: usage::Usage, buffers: &mut usage::WriteBuffe
     if usage.anonymous_bytes > limit / 10 * 9 {
         tokio::task::spawn_blocking(allocator::purge);
     }
-    let rejection =
-        usage::write_rejection_reason(usage, limits.memory_bytes, limits.disk_free_bytes, before.is_some());
+    // A flush needs memory before it frees any. Backpressure already delays writes at that point, so a brief
+    // excess is tolerated while the disk tier holds more than its minimum.
+    let tier = *core.board.disk_tier.lock();
+    let reclaimable = (tier.unflushed_bytes + tier.cache_bytes).saturating_sub(limit / 10);
+    let excess_max = reclaimable.min(limit / 10).min(usage.fatal_bytes.saturating_sub(limit) / 2);
+    let reason =
+        |limit| usage::write_rejection_reason(usage, limit, limits.disk_free_bytes, before.is_some());
+    let rejection = reason(limit + excess_max).and_then(|_| reason(limit));
     let would_refill =
         buffers.would_refill(before.is_some(), usage.used_bytes(limit), limit, core.board.row_bytes());
     if before.is_some() != rejection.is_some() && !would_refill {

@@ -12,7 +12,12 @@ use tollgate_node::{
         cluster::Cluster,
         relay::{IncomingRelay, Service},
     },
-    ports::{client::ServerTls, exposure, listeners::Addresses},
+    ports::{
+        balancer::{Assignment, Balancer},
+        client::ServerTls,
+        exposure,
+        listeners::Addresses,
+    },
     runtime::directory::DataDirectory,
     security::{Security, audit},
 };
@@ -63,11 +68,12 @@ pub(super) async fn accept_relays(
     services: Arc<Services>,
     system_state: Arc<SystemState>,
     mut arrivals: Receiver<IncomingRelay>,
+    balancer: Balancer,
 ) {
     while let Some(arrival) = arrivals.recv().await {
         let (core, services, system_state) = (core.clone(), services.clone(), system_state.clone());
-        tokio::spawn(async move {
-            if let Err(error) = accept_relay(&core, &services, &system_state, arrival).await {
+        balancer.assign().spawn(|thread| async move {
+            if let Err(error) = accept_relay(&core, &services, &system_state, arrival, thread).await {
                 tracing::debug!("forwarded connection closed: {error:#}");
             }
         });
@@ -79,6 +85,7 @@ async fn accept_relay(
     services: &Services,
     system_state: &Arc<SystemState>,
     arrival: IncomingRelay,
+    thread: Assignment,
 ) -> Result<()> {
     let cluster = core.cluster.as_ref().expect("only cluster members have a peer port");
     let (stream, service, client_identity) = cluster.accept(arrival).await?;
@@ -101,6 +108,6 @@ async fn accept_relay(
         Service::Audit => return audit::receive(&services.security, stream).await,
         Service::Statistics => return serve_peer_statistics(system_state.clone(), stream).await,
     };
-    port.serve_relayed(stream, client_identity, channel).await;
+    port.serve_relayed(stream, client_identity, channel, thread).await;
     Ok(())
 }

@@ -113,6 +113,7 @@ function view(page, status) {
     issueList(issues),
     stats(status),
     nodes,
+    tiers(status),
     h("div.halves", procedures(status.calls), tables(status.storage)),
     recentEvents(status),
   ];
@@ -234,10 +235,40 @@ function procedures({ procedures }) {
   );
 }
 
+function timeUntilFull({ full_in_s, growth_bytes_per_s }) {
+  if (full_in_s !== null) return formatDuration(full_in_s * 1000);
+  return growth_bytes_per_s === null ? "Measuring" : "Not filling up";
+}
+
+function tiers({ storage, process, disk_tier: disk, capacity }) {
+  const total = (key) => storage.tables.reduce((sum, table) => sum + table[key], 0);
+  const line = (name, rows, used, projection) => {
+    const cells = [count(rows), bytes(used), bytes(projection.available_bytes), timeUntilFull(projection)];
+    return h("tr", h("th", { scope: "row" }, name), ...cells.map((text) => h("td.number", text)));
+  };
+  const lines = [
+    line("Memory", total("rows") - total("disk_rows"), process.memory_used_bytes, capacity.memory),
+    line("Disk", total("disk_rows"), disk.bytes, capacity.disk),
+  ];
+  const cache = [
+    `${bytes(disk.cache_bytes)} of ${bytes(disk.cache_capacity_bytes)}`,
+    plural(disk.cache_hits, "hit"),
+    plural(disk.cache_misses, "miss", "misses"),
+    plural(disk.read_errors, "read error"),
+  ];
+  return section(
+    "tiers",
+    "Storage",
+    wideTable("Storage", ["Tier", ">Rows", ">Used", ">Available", ">Time until full"], lines),
+    h("p.quiet", `Cache: ${cache.join(", ")}`),
+  );
+}
+
 function tables({ tables }) {
-  const size = (table) => (table.rows > 0 ? table.row_bytes + table.tail_bytes + table.index_bytes : 0);
-  const line = (table) => [table.name.toLowerCase(), count(table.rows), bytes(size(table))];
-  return topItems("tables", "Largest tables", ["Table", ">Rows", ">Memory"], tables, size, line);
+  const memory = (table) => table.row_bytes + table.tail_bytes + table.index_bytes;
+  const size = (table) => (table.rows > 0 ? memory(table) + table.disk_bytes : 0);
+  const line = (it) => [it.name.toLowerCase(), count(it.rows), count(it.disk_rows), bytes(memory(it))];
+  return topItems("tables", "Largest tables", ["Table", ">Rows", ">On disk", ">Memory"], tables, size, line);
 }
 
 function recentEvents({ backup, cluster, snapshots, process, recovery, version }) {

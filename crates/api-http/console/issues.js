@@ -26,6 +26,7 @@ export function issuesOf(status) {
   const all = [
     ...clusterIssues(status.cluster),
     ...nodeIssues(status),
+    ...diskTierIssues(status.disk_tier),
     ...outageIssues(status),
     ...backupIssues(status.backup),
     ...exportIssues(exportsOf(status.exports)),
@@ -150,6 +151,11 @@ function nodeIssues({ service, machine, process, ports, snapshots, recovery, dis
       warning("A corrupt snapshot was skipped at startup.", "No data was lost. Check the disk for errors."),
     ...Object.values(ports).map(full),
   ];
+}
+
+function diskTierIssues({ read_errors }) {
+  const text = `${plural(read_errors, "disk read has", "disk reads have")} failed since startup.`;
+  return [read_errors > 0 && critical(text, "Calls that need those rows fail. Check the log and the disk.")];
 }
 
 function backupIssues(backup) {

@@ -27,7 +27,6 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::sync::mpsc;
-use tollgate_cluster::disk::RealDisk;
 use tollgate_config::limits;
 use tollgate_node::calls::router::AdmissionError;
 use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
@@ -98,14 +97,7 @@ pub(crate) async fn send(
     let bytes_per_second = context.config.snapshot.bytes_per_second.div_ceil(4);
     let opened = tokio::task::spawn_blocking(move || {
         let AdminContext { config, replication, identity, .. } = &*context;
-        Source::open(
-            &config.data_dir,
-            config.partitions,
-            replication,
-            identity.cluster_start_ms,
-            &RealDisk,
-            &request,
-        )
+        Source::open(&config.data_dir, config.partitions, replication, identity.cluster_start_ms, &request)
     });
     let source = match opened.await {
         Ok(source) => source.map_err(|error| ApiError::internal(format!("{error:#}")))?,

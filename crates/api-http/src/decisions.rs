@@ -18,7 +18,6 @@ use tollgate_casework::{
     masking,
     responses::{DecisionExplanation, DecisionSummary},
 };
-use tollgate_engine::counters::Counters;
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_registry::Registry;
@@ -492,8 +491,7 @@ fn totals(
 /// Returns the totals of compiled procedures since startup, from the executors' counters. Procedures without
 /// decisions are omitted, because every node includes the metro procedures even if it never uses them.
 fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<PolicyTotals> {
-    let mut counters = Counters::default();
-    context.board.counters().iter().for_each(|executor_counters| counters.add(executor_counters));
+    let counters = context.board.counters();
     let entries =
         registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
             let (policy, mut outcomes) = (registered.evaluated_policy.as_ref()?, counted.outcomes);

@@ -301,6 +301,13 @@ fn start_job<T: Send + 'static>(
     job.map_err(|error| ApiError::internal(format!("cannot start the job thread: {error}")))
 }
 
+fn job_failed(error: &anyhow::Error) -> ApiError {
+    match tollgate_services::rules::jobs::is_disk_error(error) {
+        true => ApiError::unavailable("unavailable", format!("{error:#}")),
+        false => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")),
+    }
+}
+
 async fn stream_job<T: Send + 'static>(
     context: &Arc<HttpContext>,
     lock: &OperationLock,
@@ -311,7 +318,7 @@ async fn stream_job<T: Send + 'static>(
     let mut events = start_job(context, lock, caller, work)?;
     let first = timeout(KEEPALIVE_INTERVAL / 10, events.recv()).await;
     if let Ok(Some(JobEvent::End(Err(error)))) = &first {
-        return Err(ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")));
+        return Err(job_failed(error));
     }
     Ok(JobStream { first, events, format })
 }

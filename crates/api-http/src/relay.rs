@@ -19,7 +19,9 @@ use hyper::{
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use std::{
+    collections::VecDeque,
     sync::Arc,
+    thread::{self, ThreadId},
     time::{Duration, Instant},
 };
 use tokio::sync::{OnceCell, RwLockReadGuard};
@@ -60,8 +62,17 @@ pub(crate) struct Relay {
     context: Arc<HttpContext>,
     /// Set once the user accounts have been loaded from an up-to-date replica.
     users_loaded: OnceCell<()>,
-    /// Idle connections with their upstream and the time they became idle, most recent last.
-    idle: Mutex<Vec<(Upstream, Instant, SendRequest<Body>)>>,
+    /// Idle connections, most recent last.
+    idle: Mutex<VecDeque<IdleConnection>>,
+}
+
+struct IdleConnection {
+    /// The network thread that drives the connection. Any other thread would have to wake it for each
+    /// request.
+    thread: ThreadId,
+    upstream: Upstream,
+    since: Instant,
+    sender: SendRequest<Body>,
 }
 
 /// Returns whether a request is handled locally even on a follower.
@@ -320,7 +331,13 @@ impl Relay {
     }
 
     fn take_idle(&self, leader: u64) -> Option<(Upstream, SendRequest<Body>)> {
-        std::iter::from_fn(|| self.idle.lock().pop()).find_map(|(upstream, since, sender)| {
+        let thread = thread::current().id();
+        let pop = || {
+            let mut idle = self.idle.lock();
+            let newest = idle.iter().rposition(|connection| connection.thread == thread)?;
+            idle.remove(newest)
+        };
+        std::iter::from_fn(pop).find_map(|IdleConnection { upstream, since, sender, .. }| {
             let is_current = upstream.leader == leader && !self.cluster.is_outdated(&upstream);
             (is_current && since.elapsed() < IDLE_MAX && sender.is_ready()).then_some((upstream, sender))
         })
@@ -347,8 +364,12 @@ impl Relay {
 
     /// Returns a connection to the pool once its response has been fully read.
     async fn return_to_pool(self: Arc<Self>, upstream: Upstream, mut sender: SendRequest<Body>) {
-        if sender.ready().await.is_ok() && self.idle.lock().len() < IDLE_CONNECTIONS_MAX {
-            self.idle.lock().push((upstream, clock::now(), sender));
+        if sender.ready().await.is_ok() {
+            let (thread, mut idle) = (thread::current().id(), self.idle.lock());
+            if idle.len() == IDLE_CONNECTIONS_MAX {
+                idle.pop_front();
+            }
+            idle.push_back(IdleConnection { thread, upstream, since: clock::now(), sender });
         }
     }
 }

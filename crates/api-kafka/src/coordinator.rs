@@ -8,10 +8,14 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
     time::Duration,
 };
-use tokio::sync::{
-    Notify,
-    mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
-    oneshot,
+use tokio::{
+    runtime::Handle,
+    sync::{
+        Notify,
+        mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel},
+        oneshot,
+    },
+    task::JoinSet,
 };
 use tollgate_config::KafkaConfig;
 use tollgate_node::calls::{CallError, router::CallRouter, system};
@@ -19,11 +23,13 @@ use tollgate_procedures::builtin::groups::{GroupList, GroupSave, StoredGroup};
 use tollgate_protocol::kafka::groups::{
     Config, Effect, GroupError, Groups, Identity, JoinError, JoinResult, LeaveResult, SyncResult,
 };
-use tollgate_sys::clock;
+use tollgate_sys::{clock, offload};
 
 /// The group coordinator and its pending requests. One task persists changes in order. Its channel is
 /// unbounded because each group has a bounded number of changes in flight.
 pub(crate) struct Coordinator {
+    /// The network thread that opened the broker.
+    runtime: Handle,
     groups: Mutex<Groups>,
     waiting: Mutex<FxHashMap<u64, oneshot::Sender<GroupResponse>>>,
     last_waiter: AtomicU64,
@@ -61,6 +67,7 @@ impl Coordinator {
         let (changes, pending_changes) = unbounded_channel();
         let initial_rebalance_delay_ms = config.group_initial_rebalance_delay_ms;
         Coordinator {
+            runtime: Handle::current(),
             groups: Mutex::new(Groups::new(Config { initial_rebalance_delay_ms, ..Config::default() })),
             waiting: Mutex::default(),
             last_waiter: AtomicU64::new(0),
@@ -69,6 +76,20 @@ impl Coordinator {
             pending_changes: Mutex::new(Some(pending_changes)),
             with_offsets: Mutex::default(),
             last_commit: AtomicU64::new(0),
+        }
+    }
+
+    /// Handles a request on the coordinator's thread, so that no rebalance comes between checking a member's
+    /// generation and queuing its write. Dropping the future cancels the request. Returns `None` at shutdown.
+    pub(crate) async fn on_own_thread<T: Send + 'static>(
+        &self,
+        request: impl Future<Output = T> + Send + 'static,
+    ) -> Option<T> {
+        let mut task = JoinSet::new();
+        task.spawn_on(offload::task(request), &self.runtime);
+        match task.join_next().await? {
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            outcome => outcome.ok(),
         }
     }
 

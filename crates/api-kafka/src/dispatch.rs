@@ -106,10 +106,15 @@ pub(crate) async fn begin(
                 };
                 encode_or_empty(&head, response)
             });
+            let respond = offload::when(is_large || scans_state(api), respond);
+            let broker = session.broker.clone();
             Disposition::Later(Box::pin(async move {
+                if changes_group(api) {
+                    return broker.groups.on_own_thread(respond).await.unwrap_or_default();
+                }
                 tokio::select! {
                     biased;
-                    response = offload::when(is_large || scans_state(api), respond) => response,
+                    response = respond => response,
                     () = disconnect.wait(), if is_long_read(api) => Out::default(),
                 }
             }))
@@ -145,6 +150,12 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
         drop(request);
         memory.resize(needed).await?;
     }
+}
+
+/// Returns whether a request can change a consumer group or its offsets.
+fn changes_group(api: ApiKey) -> bool {
+    use ApiKey::*;
+    matches!(api, JoinGroup | SyncGroup | Heartbeat | LeaveGroup | DeleteGroups | OffsetCommit | OffsetDelete)
 }
 
 /// Returns whether a request's cost grows with the number of stored topics or groups, regardless of its size.

@@ -81,6 +81,10 @@ pub(crate) async fn handle(
         // Subscribe before reading, so that no append is missed.
         let mut notifications: Vec<_> = topics.iter().map(|topic| Box::pin(appended(topic))).collect();
         notifications.iter_mut().for_each(|appended| _ = appended.as_mut().enable());
+        // Another thread may have deleted a topic just before the subscription.
+        if topics.iter().any(|topic| broker.topics.with_id(&topic.id).is_none()) {
+            notifications.clear();
+        }
         let mut memory = broker.context.memory_pool.reservation();
         read(broker, &mut fetches, request.max_bytes, &mut memory).await;
         if caller.is_revoked() {

@@ -1,5 +1,5 @@
 //! The Kafka protocol front end. Each `connection` has one task that reads requests and one that writes
-//! responses in the same order, both on the network thread. `dispatch` selects the handler.
+//! responses in the same order, both on one network thread. `dispatch` selects the handler.
 //!
 //! - Security: `login`, `access`.
 //! - Writing: `produce` appends to a log, and `inbound` turns records into procedure calls.

@@ -84,22 +84,14 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
     let channel = sink.connection.channel.as_ref();
     let request =
         channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
-    for (executor, (bytes, calls)) in group_by_executor(&collector, id, &call, rows).into_iter().enumerate() {
-        if calls.is_empty() {
-            continue;
-        }
-        let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
-        let batch = Batch {
-            sink: collector.clone(),
-            received_us,
-            bytes: Bytes::from(bytes),
-            calls,
-            shortage: router.shortage(),
-        };
-        let submitted = forwarded::scope(request.clone(), router.submit(executor, batch, RunOn::Owner));
-        if let Err(rejection) = submitted.await {
-            collector.record(&[], handles.into_iter().map(|row| (row, (&rejection).into())));
-        }
+    let (bytes, calls) = route_rows(&collector, id, &call, rows);
+    let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
+    let (bytes, shortage) = (Bytes::from(bytes), router.shortage());
+    let batch = Batch { sink: collector.clone(), received_us, bytes, calls, shortage };
+    if !handles.is_empty()
+        && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Owner)).await
+    {
+        collector.record(&[], handles.into_iter().map(|row| (row, (&rejection).into())));
     }
 }
 
@@ -129,15 +121,15 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     table.rows().map(set).collect()
 }
 
-/// Returns the encoded parameters and calls for each executor. Rows that cannot be routed fail immediately.
-fn group_by_executor(
+/// Returns the encoded parameters and the calls. Rows that cannot be routed fail immediately.
+fn route_rows(
     collector: &ReplyCollector,
     id: ProcedureId,
     batch: &Invocation<'_>,
     rows: Vec<Vec<u8>>,
-) -> Vec<(Vec<u8>, Vec<Call>)> {
+) -> (Vec<u8>, Vec<Call>) {
     let router = &collector.sink.context.router;
-    let mut by_executor: Vec<(Vec<u8>, Vec<Call>)> = vec![Default::default(); router.executors()];
+    let (mut bytes, mut calls) = (Vec::new(), Vec::new());
     for (mut set, handle) in rows.into_iter().zip(0..) {
         // Clearing `all_partitions` prevents `adapt` from replacing the row's partition key.
         let invocation = Invocation { params: &set, all_partitions: false, ..*batch };
@@ -160,14 +152,13 @@ fn group_by_executor(
                     parameters: 0..0,
                     idempotency_key: None,
                 };
-                let (bytes, calls) = &mut by_executor[router.executor_of(&call)];
                 let start = bytes.len() as u32;
                 bytes.extend_from_slice(&set);
                 calls.push(Call { parameters: start..bytes.len() as u32, ..call });
             }
         }
     }
-    by_executor
+    (bytes, calls)
 }
 
 /// A collector for the replies to a batch call. The handle of each call is its row number.

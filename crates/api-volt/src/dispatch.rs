@@ -38,8 +38,8 @@ pub(crate) struct Dispatcher {
     call_sink: Arc<CallSink>,
     system: SystemCalls,
     caller: Caller,
-    /// The calls in the current socket read, indexed by executor.
-    by_executor: Vec<Vec<Call>>,
+    /// The calls in the current socket read.
+    calls: Vec<Call>,
 }
 
 /// The most recent procedure lookup, cached because a connection usually repeats the same procedure. The
@@ -56,8 +56,7 @@ impl Dispatcher {
         let context = sink.context.clone();
         let call_sink = Arc::new(CallSink::new(context.clone(), sink.clone(), metrics.clone()));
         let system = SystemCalls::new(state, sink.clone(), metrics);
-        let by_executor = (0..context.router.executors()).map(|_| Vec::new()).collect();
-        Dispatcher { context, sink, call_sink, system, caller, by_executor }
+        Dispatcher { context, sink, call_sink, system, caller, calls: Vec::new() }
     }
 
     /// Dispatches the complete frames in `bytes`. `run_on` selects the thread that runs the calls.
@@ -112,20 +111,12 @@ impl Dispatcher {
         if !parsed.rejections.is_empty() {
             self.call_sink.reject(parsed.rejections);
         }
-        for executor in 0..self.by_executor.len() {
-            let calls = std::mem::take(&mut self.by_executor[executor]);
-            if calls.is_empty() {
-                continue;
-            }
+        if !self.calls.is_empty() {
+            let (sink, calls) = (self.call_sink.clone(), std::mem::take(&mut self.calls));
             // The next read is likely to hold a similar number of calls.
-            self.by_executor[executor].reserve(calls.len().min(1024));
+            self.calls.reserve(calls.len().min(1024));
             let shortage = self.context.router.shortage();
-            self.submit(
-                executor,
-                Batch { sink: self.call_sink.clone(), received_us, bytes: bytes.clone(), calls, shortage },
-                run_on,
-            )
-            .await;
+            self.submit(Batch { sink, received_us, bytes: bytes.clone(), calls, shortage }, run_on).await;
         }
         for call in parsed.batches {
             self.caller.refresh();
@@ -206,23 +197,23 @@ impl Dispatcher {
                     parameters,
                     idempotency_key: None,
                 };
-                self.by_executor[router.executor_of(&call)].push(call);
+                self.calls.push(call);
             }
         }
     }
 
-    async fn submit(&self, executor: usize, batch: Batch, run_on: RunOn) {
+    async fn submit(&self, batch: Batch, run_on: RunOn) {
         if self.context.router.is_stopping() {
             return self
                 .sink
                 .fail(batch.calls.iter().map(|call| (call.handle, (&AdmissionError::Stopping).into())));
         }
         // Submission fails only after the executor has stopped, and connections are closed before then.
-        let _ = self.context.router.submit(executor, batch, run_on).await;
+        let _ = self.context.router.submit(batch, run_on).await;
     }
 }
 
-/// The result of parsing one socket read, apart from the calls queued in `Dispatcher::by_executor`.
+/// The result of parsing one socket read, apart from the calls queued in `Dispatcher::calls`.
 #[derive(Default)]
 struct ParsedCalls {
     calls: u32,

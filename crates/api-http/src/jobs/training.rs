@@ -9,7 +9,7 @@ use crate::{
 use axum::{
     body::{Body, HttpBody},
     extract::{Extension, Path, State},
-    http::{StatusCode, header},
+    http::header,
     response::{IntoResponse, Response},
 };
 use bytes::Bytes;
@@ -81,8 +81,7 @@ pub(super) async fn export(
     let mut download = Download { first: None, chunks, events };
     // Most errors precede the first chunk, and can still determine the status.
     let first = poll_fn(|cx| download.poll_chunk(cx)).await.transpose();
-    download.first =
-        first.map_err(|error| ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", error))?;
+    download.first = first.map_err(|error| super::job_failed(&error))?;
     Ok(([(header::CONTENT_TYPE, "application/vnd.apache.parquet")], Body::new(download)).into_response())
 }
 
@@ -115,7 +114,7 @@ struct Download {
 }
 
 impl Download {
-    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, String>>> {
+    fn poll_chunk(&mut self, cx: &mut Context<'_>) -> Poll<Option<anyhow::Result<Bytes>>> {
         let chunk = if self.first.is_some() { self.first.take() } else { ready!(self.chunks.poll_recv(cx)) };
         if chunk.is_some() {
             return Poll::Ready(chunk.map(Ok));
@@ -123,8 +122,8 @@ impl Download {
         loop {
             return Poll::Ready(match ready!(self.events.poll_recv(cx)) {
                 Some(JobEvent::Progress(_)) => continue,
-                Some(JobEvent::End(result)) => result.err().map(|error| Err(format!("{error:#}"))),
-                None => Some(Err("the export failed; see the server log".to_string())),
+                Some(JobEvent::End(result)) => result.err().map(Err),
+                None => Some(Err(anyhow::anyhow!("the export failed; see the server log"))),
             });
         }
     }
@@ -132,12 +131,12 @@ impl Download {
 
 impl HttpBody for Download {
     type Data = Bytes;
-    type Error = String;
+    type Error = anyhow::Error;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, String>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         self.poll_chunk(cx).map_ok(Frame::data)
     }
 }

@@ -1,5 +1,6 @@
 //! `GET /metrics`: node metrics in the Prometheus format, documented in docs/operations/monitoring.md.
 
+mod capacity;
 mod exposition;
 mod kafka;
 #[cfg(test)]
@@ -43,6 +44,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag) -> String {
     let mut out = Exposition::default();
     calls(&mut out, &status.calls);
     tables(&mut out, &status.storage.tables);
+    capacity::write(&mut out, status);
     replication(&mut out, &status.service.partitions);
     status.cluster.iter().for_each(|report| cluster(&mut out, report));
     streams(&mut out, &status.storage);
@@ -111,6 +113,12 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
             calls.sample(&[("procedure", &procedure.name), ("outcome", outcome)], count);
         }
     }
+    out.counter("tollgate_calls_restarted_total", "Calls that were restarted with more partitions.")
+        .value(status.restarted);
+    out.counter("tollgate_calls_parked_total", "Calls that waited for rows to be read from disk.")
+        .value(status.parked);
+    out.counter("tollgate_all_partitions_seconds_total", "Time spent on work that locks all partitions.")
+        .value(status.all_partitions_us as f64 / 1e6);
     let mut decisions = out.counter("tollgate_decisions_total", "Decisions of committed calls, by outcome.");
     let decided = status.decisions;
     let outcomes = [
@@ -138,7 +146,7 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
 }
 
 fn tables(out: &mut Exposition, tables: &[TableStatus]) {
-    let mut rows = out.gauge("tollgate_table_rows", "Rows in a table, stream or view.");
+    let mut rows = out.gauge("tollgate_table_rows", "Rows in a table, stream or view, in both tiers.");
     tables.iter().for_each(|table| rows.sample(&[("table", &table.name)], table.rows));
     let mut bytes = out.gauge(
         "tollgate_table_bytes",

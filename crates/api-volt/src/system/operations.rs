@@ -13,8 +13,10 @@ use tollgate_schema::codec::status::Status;
 /// Pauses or resumes writes. A pause lasts until writes are resumed or all nodes have stopped.
 pub(super) fn pause(context: &SystemContext, pause: bool) {
     tracing::warn!(pause, "a client paused or resumed writes");
-    context.replication.change(|consensus| consensus.set_paused(pause));
-    context.router.pause(pause);
+    context.replication.change(|consensus| {
+        consensus.set_paused(pause);
+        context.router.pause(pause);
+    });
 }
 
 /// Waits until the change made by `pause` would survive a failover.

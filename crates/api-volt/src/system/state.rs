@@ -18,7 +18,7 @@ pub struct SystemState {
     /// The procedures that clients can call, with the catalog they were listed for.
     procedures: Mutex<(Arc<Catalog>, Arc<Vec<ProcedureInfo>>)>,
     /// Each executor's counters at the last request for interval statistics.
-    pub(super) last_executor_counters: Mutex<Vec<Counters>>,
+    pub(super) last_counters: Mutex<Counters>,
     /// Each connection's call counters at the last request for interval statistics.
     pub(super) last_connection_counters: Mutex<BTreeMap<(i64, ProcedureId), Calls>>,
 }
@@ -37,7 +37,7 @@ impl SystemState {
             subscribers: Subscribers::default(),
             hostname: process::hostname(),
             procedures,
-            last_executor_counters: Mutex::default(),
+            last_counters: Mutex::default(),
             last_connection_counters: Mutex::default(),
         })
     }
@@ -56,12 +56,14 @@ impl SystemState {
     pub async fn watch(self: Arc<SystemState>) {
         let mut ticker = tokio::time::interval(POLL_INTERVAL);
         let mut polls = 0;
+        let mut schema_change = std::pin::pin!(self.context.schema_changes.next_change());
         loop {
             let replication = &self.context.replication;
             let leader = replication.leadership().remote_leader;
             tokio::select! {
                 _ = ticker.tick() => polls += 1,
-                () = self.context.schema_changes.next_change() => {}
+                // Subscribe again before reading the schema, which another thread may change meanwhile.
+                () = &mut schema_change => schema_change.set(self.context.schema_changes.next_change()),
                 _ = replication.wait_for(|now| now.remote_leader != leader) => {}
             }
             if !self.subscribers.is_empty() {

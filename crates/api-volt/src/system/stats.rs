@@ -185,31 +185,21 @@ fn indexes(partition: u16, def: &TableDef, status: &TableStatus) -> Vec<IndexSta
     named.into_iter().map(stats).collect()
 }
 
-/// Returns one row per executor and called procedure. Each executor is listed under its first partition.
+/// Returns one row per called procedure. Calls are counted per node, and listed under partition 0.
 fn procedures(state: &SystemState, is_delta: bool) -> Vec<ProcedureStats> {
-    let counted = state.context.board.counters();
-    let rows = if is_delta {
-        let mut before = state.last_executor_counters.lock();
-        let zero = Counters::default();
-        let since = counted.iter().enumerate();
-        let since = since.map(|(e, now)| now.since(before.get(e).unwrap_or(&zero))).collect();
-        *before = counted;
-        since
-    } else {
-        counted
-    };
-    let registry = state.context.router.registry();
-    rows.iter()
-        .zip(0..)
-        .flat_map(|(counters, executor)| executor_procedures(executor, counters, &registry))
-        .collect()
+    let mut last = state.last_counters.lock();
+    let mut counters = state.context.board.counters();
+    if is_delta {
+        counters = counters.since(&std::mem::replace(&mut *last, counters.clone()));
+    }
+    called_procedures(&counters, &state.context.router.registry())
 }
 
-fn executor_procedures(executor: u16, counters: &Counters, registry: &Registry) -> Vec<ProcedureStats> {
+fn called_procedures(counters: &Counters, registry: &Registry) -> Vec<ProcedureStats> {
     let called = counters.procedures.iter().zip(registry.procedures()).filter(|(c, _)| c.invocations > 0);
     called
         .map(|(counted, registered)| ProcedureStats {
-            partition: executor,
+            partition: 0,
             name: registered.procedure.name.clone(),
             calls: counted.invocations,
             timed_calls: counted.timed.calls,
@@ -236,6 +226,8 @@ fn size(range: counters::Range, calls: u64) -> SizeStats {
 
 /// Returns one row per open connection and procedure that it has called.
 fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
+    // Lock first, as in `procedures`.
+    let mut baseline = state.last_connection_counters.lock();
     let connections = state.context.clients.list();
     let counted: BTreeMap<_, _> = connections
         .iter()
@@ -245,7 +237,7 @@ fn initiators(state: &SystemState, is_delta: bool) -> Vec<InitiatorStats> {
         .collect();
     let before = if is_delta {
         let now = counted.iter().map(|(key, (_, calls))| (*key, *calls)).collect();
-        std::mem::replace(&mut *state.last_connection_counters.lock(), now)
+        std::mem::replace(&mut *baseline, now)
     } else {
         BTreeMap::new()
     };
@@ -324,8 +316,11 @@ fn limits(context: &SystemContext) -> LimitStats {
 }
 
 fn executors(context: &SystemContext) -> Vec<ExecutorStats> {
-    let depths = context.executors.queue_depths().into_iter().zip(0..);
+    // The executors share one queue, which is listed under the first.
+    let depths = std::iter::once(context.executors.queue_depth()).chain(std::iter::repeat(0));
     depths
+        .zip(0..)
+        .take(context.executors.count())
         .map(|(depth, partition)| ExecutorStats { partition, queue_depth: depth, ..Default::default() })
         .collect()
 }

@@ -279,6 +279,7 @@ mod tests {
                 unique: false,
             }],
             ttl: None,
+            tiered: false,
         };
         let view = TableDef {
             name: "NAMES".into(),
