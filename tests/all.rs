@@ -5,6 +5,7 @@
 
 mod avro;
 mod backup;
+mod capacity;
 mod cluster;
 mod column_types;
 mod command_line;

@@ -90,6 +90,13 @@ fn batches(partition: &PartitionData) -> Vec<Batch> {
     Batches::new(Bytes::from(partition.records.0.concat())).map(|batch| batch.expect("valid batch")).collect()
 }
 
+/// Returns a batch with a current timestamp, so that retention does not delete it before it is fetched.
+fn invalid_recharge() -> Bytes {
+    let (mut writer, timestamp_ms) = (BatchWriter::new(), tollgate_sys::clock::wall_us() / 1000);
+    writer.push(&NewRecord { timestamp_ms, value: Some(b"no number,1,1"), ..NewRecord::default() });
+    writer.finish(Compression::None, None).unwrap().to_vec().into()
+}
+
 /// Writing a dead letter must wake a waiting fetch immediately, rather than leave it to time out.
 #[test]
 fn dead_letter_wakes_waiting_fetch() {
@@ -100,8 +107,7 @@ fn dead_letter_wakes_waiting_fetch() {
     let long_poll = kafka_client::frame(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, i32::MAX));
     let start = wait::now();
     reader.socket.write_all(&long_poll).expect("the write succeeds");
-    let response =
-        producer.produce("RECHARGE", 2, batch(&["no number,1,1".into()], Compression::None, None).into());
+    let response = producer.produce("RECHARGE", 2, invalid_recharge());
     assert_eq!(response.error, ErrorCode::None);
     let response = reader.receive(fetch("", 0, 0).api(), FETCH_VERSION).expect("the server responds");
     let dead_letters: usize = fetched(response).iter().map(|partition| batches(partition).len()).sum();
@@ -122,8 +128,7 @@ fn drop_topic_deletes_records_and_dead_letters() {
     let sql = |server: &Server, text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
     let topics = "CREATE OPAQUE PARTITIONED TOPIC plain; CREATE TOPIC calls EXECUTE PROCEDURE RechargeCard";
     let produce = |server: &Server, topic| {
-        let records = batch(&["no number,1,1".into()], Compression::None, None);
-        KafkaClient::connect(server).produce(topic, 0, records.into()).base_offset
+        KafkaClient::connect(server).produce(topic, 0, invalid_recharge()).base_offset
     };
     let first = |server: &Server, topic| {
         let response = KafkaClient::connect(server).request(FETCH_VERSION, &fetch(topic, 1, 0));

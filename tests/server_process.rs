@@ -110,7 +110,8 @@ fn preallocates_memory_and_log_segments() {
 /// network thread spawns the query threads. On a single-core machine, the server must still work.
 #[test]
 fn net_core_reserves_core_for_network_thread() {
-    let server = Server::with(&Settings { keys: "net_core = true", ..Settings::default() });
+    let server =
+        Server::with(&Settings { keys: "net_core = true\nnetwork_threads = 1", ..Settings::default() });
     let query = [Value::Varchar("SELECT COUNT(*) FROM stations".to_string())];
     let response = server.connect().call("@AdHoc", &query).unwrap();
     assert!(response.is_success(), "{}", response.status_text);
@@ -128,14 +129,14 @@ fn net_core_reserves_core_for_network_thread() {
         threads.iter().filter(|(n, _)| n.starts_with(name)).map(|(_, cores)| cores.as_str()).collect()
     };
     let (all, net, log, queries) = (cores("tollgate"), cores("net"), cores("log"), cores("tokio"));
-    assert_eq!((net.len(), log.len(), queries.len()), (1, 1, 1), "{threads:?}");
+    assert_eq!((net.len(), log.len(), queries.is_empty()), (1, 1, false), "{threads:?}");
     if std::thread::available_parallelism().unwrap().get() > 1 {
         let starts_with_net = |cores: &str| cores.split([',', '-']).next() == Some(net[0]);
         assert!(
             net[0].parse::<u32>().is_ok() && starts_with_net(all[0]),
             "the network thread must be pinned to the first core: {threads:?}"
         );
-        assert!(!starts_with_net(log[0]) && !starts_with_net(queries[0]), "{threads:?}");
+        assert!(!starts_with_net(log[0]) && !queries.into_iter().any(starts_with_net), "{threads:?}");
     }
 }
 

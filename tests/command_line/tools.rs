@@ -27,7 +27,7 @@ fn packs_are_checked_together() {
     let conflict = "policy claims of pack bonus already uses path /api/v1/bonus/claims; choose a different path for \
          policy claims of pack other";
     assert!(together.out.contains("bonus: no errors") && together.out.contains(conflict), "{together:?}");
-    assert!(together.out.contains("a scan of 90d of player.claims"), "{together:?}");
+    assert!(together.out.contains("a summary over 90d of player.claims"), "{together:?}");
 
     let policy = policy.replace("ClaimBonus", "ClaimAgain").replace("/bonus/", "/other/");
     fs::write(other.join("claims.toml"), policy).unwrap();

@@ -214,7 +214,7 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     deploy(&server, VISIT);
     produce_visits(&server, &[visit(100, "d0"), visit(101, "d0")]);
     let receipt = deploy(&server, &format!("{VISIT}{SECOND_VISIT}"));
-    assert!(receipt.contains("now evaluates one event at a time"), "{receipt}");
+    assert!(receipt.contains("now runs as a multi-partition transaction"), "{receipt}");
     let invalid = [json!({ "who": "nobody" }), json!({ "id": "no key" }), visit(100, "another")];
     let records =
         (0..20).map(|who| visit(who, "d1")).chain(invalid).chain([visit(0, "d1"), visit(102, "d0")]);

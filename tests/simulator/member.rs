@@ -1,7 +1,7 @@
 //! A simulated node. It runs the server's engine, consensus, log and recovery code, with explicit steps in
 //! place of threads.
 
-use super::{clock::Clock, snapshot_corruption};
+use super::{clock::Clock, disk_tier::SimulatedTier, snapshot_corruption};
 use bytes::Bytes;
 use rand::{Rng as _, rngs::SmallRng};
 use std::{
@@ -22,7 +22,9 @@ use tollgate_engine::{
     engine::{Engine, Freshness},
     failure::FailedCall,
     high_watermarks::HighWatermarks,
+    job::Job,
     partition::{PositionedSnapshot, Publish},
+    submission::Submission,
 };
 use tollgate_node::{
     calls::volt::SystemError,
@@ -39,9 +41,10 @@ use tollgate_schema::{
     value::Value,
 };
 
-pub(super) const PARTITIONS: u16 = 2;
+pub(super) const PARTITIONS: u16 = 3;
 pub(super) const LOG: &str = "/data/log";
 pub(super) const SNAPSHOTS: &str = "/data/snapshots";
+const FETCHED: &str = "/data/snapshots/fetched.part";
 
 /// A reply to a client: the operation number, VoltDB status code and scalar result.
 pub(super) type Reply = (i64, i8, Option<i64>);
@@ -121,6 +124,8 @@ impl SnapshotQueue {
 /// The in-memory state of a running member.
 pub(super) struct Running {
     pub(super) engine: Engine,
+    /// Jobs that hold their partitions until the next tick, while other work and log events go on.
+    slow_jobs: Vec<Job>,
     pub(super) consensus: Consensus,
     /// Pending consensus output: appends for the log, events for the engine, and network requests for
     /// `World`.
@@ -131,10 +136,23 @@ pub(super) struct Running {
     pub(super) inbox: Arc<Inbox>,
     pub(super) high_watermarks: Arc<HighWatermarks>,
     to_write: SnapshotQueue,
+    disk_tier: SimulatedTier,
     to_compare: SnapshotQueue,
     pub(super) snapshots: SnapshotFiles,
     /// Number of corrupt snapshots skipped at startup.
     pub(super) snapshots_rejected: u64,
+}
+
+impl Running {
+    /// Finishes the slow jobs, newest first, and runs the work that waited for them.
+    pub(super) fn finish_jobs(&mut self, now_us: i64) {
+        while let Some(mut job) = self.slow_jobs.pop() {
+            self.engine.finish(&mut job);
+            self.engine.flush(&mut self.consensus, false);
+        }
+        self.engine.catch_up().expect("committed entries are valid");
+        self.engine.run_queued(now_us);
+    }
 }
 
 impl Member {
@@ -176,6 +194,8 @@ impl Member {
         };
         let mut opened = log::open(disk.clone(), Path::new(LOG), config)
             .unwrap_or_else(|e| panic!("member {} cannot open its log: {e}", self.id));
+        let disk_tier =
+            SimulatedTier::new(&self.disk, self.registry.catalog(), seed ^ u64::from(self.incarnation) << 32);
         let recovery = Recovery {
             partitions: PARTITIONS,
             initial: self.registry.catalog().clone(),
@@ -184,6 +204,7 @@ impl Member {
                 path: SNAPSHOTS.into(),
                 database: Default::default(),
                 legacy: Arc::default(),
+                tier: disk_tier.tier.clone(),
             },
             progress: &RecoveryProgress::default(),
         };
@@ -206,9 +227,9 @@ impl Member {
             partition.digest_publisher = Some(to_compare.publish());
             partition.attach_high_watermarks(high_watermarks.clone());
         }
-        let slots = state.partitions.into_iter().map(Some).collect();
         self.up = Some(Running {
-            engine: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), slots),
+            engine: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), state.partitions),
+            slow_jobs: Vec::new(),
             consensus,
             actions: Actions::default(),
             writer: opened.writer,
@@ -216,6 +237,7 @@ impl Member {
             inbox: Arc::default(),
             high_watermarks,
             to_write: SnapshotQueue::default(),
+            disk_tier,
             to_compare,
             snapshots: state.snapshots,
             snapshots_rejected: state.report.snapshots_refused,
@@ -242,6 +264,17 @@ impl Member {
     pub(super) fn call(&mut self, batch: &Batch, now_us: i64) {
         let up = self.up.as_mut().expect("the member is running");
         up.engine.run(std::slice::from_ref(batch), self.clock.node_us(now_us));
+    }
+
+    /// Like [`Member::call`], but simulates an executor that is slow to finish its job.
+    pub(super) fn call_slowly(&mut self, batch: Batch, now_us: i64) {
+        let up = self.up.as_mut().expect("the member is running");
+        up.engine.submit(Submission::new(batch, &self.registry, &self.ring, false));
+        let mut job = up.engine.new_job();
+        if up.engine.assign(&mut job, true) {
+            job.run(self.clock.node_us(now_us)).expect("committed entries are valid");
+            up.slow_jobs.push(job);
+        }
     }
 
     /// Checks the clock, and returns whether rows may expire.
@@ -299,27 +332,44 @@ impl Member {
         let mut written = 0;
         for view in up.to_write.take() {
             let members = up.consensus.members_at(view.position.index).clone();
-            up.snapshots.write(view, members, 0, &mut |_| Ok(()))?;
+            let partition = view.partition;
+            let install = |flush| up.disk_tier.to_install.push((partition, flush));
+            up.snapshots.write(view, members, 0, &mut |_| Ok(()), install)?;
             up.snapshots.report(&mut up.consensus);
             up.consensus.poll(&mut up.actions);
             written += 1;
         }
+        up.disk_tier.step(&mut up.engine)?;
         Ok(written)
     }
 
-    /// Returns the snapshot file to send to a lagging member.
-    pub(super) fn newest_snapshot(&self, partition: PartitionId) -> Option<Bytes> {
-        let name = self.up.as_ref()?.snapshots.directory.newest_name(partition).ok()?;
-        self.disk.read(&Path::new(SNAPSHOTS).join(name)).ok()
+    /// Returns the names and contents of the files to send to a lagging member.
+    pub(super) fn newest_snapshot(&self, partition: PartitionId) -> Option<Vec<(PathBuf, Bytes)>> {
+        let directory = &self.up.as_ref()?.snapshots.directory;
+        let name = directory.newest_name(partition).ok()?;
+        let mut files = vec![(FETCHED.into(), self.disk.read(&directory.path.join(&name)).ok()?)];
+        for file in directory.tier.files_of(&name).ok()? {
+            let path = directory.tier.files.path(partition.into(), file.id);
+            files.push((path.clone(), self.disk.read(&path).ok()?));
+        }
+        Some(files)
     }
 
     /// Installs a snapshot fetched from another member. The engine must have processed all log events.
-    pub(super) fn adopt(&mut self, partition: PartitionId, index: u64, bytes: &[u8]) -> anyhow::Result<()> {
+    pub(super) fn adopt(
+        &mut self,
+        partition: PartitionId,
+        index: u64,
+        files: &[(PathBuf, Bytes)],
+    ) -> anyhow::Result<()> {
         let up = self.up.as_mut().expect("the member is running");
-        let path = Path::new(SNAPSHOTS).join("fetched.part");
-        let file = self.disk.create(&path)?;
-        file.write_at(0, bytes).and_then(|()| file.sync())?;
-        let state = up.snapshots.adopt(partition, index, &path)?;
+        for (path, bytes) in files {
+            let file = self.disk.open(path).or_else(|_| self.disk.create(path))?;
+            file.set_len(bytes.len() as u64)?;
+            file.write_at(0, bytes).and_then(|()| file.sync())?;
+        }
+        self.disk.sync_dir(Path::new(SNAPSHOTS))?;
+        let state = up.snapshots.adopt(partition, index, Path::new(FETCHED))?;
         up.engine.install(partition, Box::new(state)).expect("the snapshot installs");
         up.snapshots.report(&mut up.consensus);
         // The log no longer reaches back to the older snapshots, so they cannot serve as fallbacks.

@@ -6,6 +6,7 @@
 //! Reproduce a failure with `TOLLGATE_SEED=n cargo test simulator`. Set `TOLLGATE_SEEDS=n` to run more seeds.
 
 mod clock;
+mod disk_tier;
 mod faults;
 mod member;
 mod oracle;
@@ -71,6 +72,8 @@ fn run_cluster(members: usize, default_seeds: u64) {
         ("corrupt frames", sum(|report| report.corruptions.frames)),
         ("power cuts on all nodes", sum(|report| report.corruptions.power_cuts)),
         ("crashes", sum(|report| report.crashes)),
+        ("crashes with rows on disk", sum(|report| report.tiered_crashes)),
+        ("failed snapshots", sum(|report| report.failed_snapshots)),
         ("stalls", sum(|report| report.stalls)),
         ("disks lost", sum(|report| report.wiped)),
         ("snapshots fetched", sum(|report| report.fetched)),

@@ -1,8 +1,8 @@
 //! The history checker. Acknowledged operations must be applied exactly once, rejected operations must not be
-//! applied, and each counter must be linearizable.
+//! applied, and the operations on the counters must be strictly serializable.
 
-use super::workload::{ABORT_EVERY, Operation};
-use std::collections::BTreeMap;
+use super::workload::{ABORT_EVERY, Operation, SECOND};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// One operation as its client saw it.
 #[derive(Clone, Debug)]
@@ -103,9 +103,12 @@ pub(super) fn check(history: &BTreeMap<i64, Observation>, final_state: &FinalSta
         check_one(*number, observed, &journal, final_state);
     }
     for operation in journal.keys() {
-        assert!(history.contains_key(operation), "operation {operation} was applied but never sent");
+        assert!(
+            history.contains_key(&(operation % SECOND)),
+            "operation {operation} was applied but never sent"
+        );
     }
-    check_real_time(history, &journal);
+    check_serializable(history, &journal);
 }
 
 fn check_one(
@@ -115,18 +118,22 @@ fn check_one(
     final_state: &FinalState,
 ) {
     let found = journal.get(&number);
+    if let Operation::Pair { other, .. } = observed.operation {
+        let second = journal.get(&(number + SECOND)).map(|(key, _)| *key);
+        assert_eq!(second, found.map(|_| other), "operation {number} was partly applied");
+    }
     match (observed.operation, observed.outcome) {
-        (Operation::Append { key }, Outcome::Done(value)) => {
+        (Operation::Append { key } | Operation::Pair { key, .. }, Outcome::Done(value)) => {
             assert_eq!(
                 found,
                 Some(&(key, value)),
                 "acknowledged operation {number} is lost or changed: {observed:?}"
             );
         }
-        (Operation::Append { .. }, Outcome::NotApplied | Outcome::Aborted) => {
+        (Operation::Append { .. } | Operation::Pair { .. }, Outcome::NotApplied | Outcome::Aborted) => {
             assert_eq!(found, None, "operation {number} was rejected but applied: {observed:?}");
         }
-        (Operation::Append { .. }, Outcome::Unknown) => {
+        (Operation::Append { .. } | Operation::Pair { .. }, Outcome::Unknown) => {
             assert!(
                 found.is_none() || number % ABORT_EVERY != 0,
                 "operation {number} was aborted but applied"
@@ -150,51 +157,45 @@ fn check_one(
     }
 }
 
-/// Checks real-time order: an operation must observe every operation on its counter that completed before it
-/// started.
-fn check_real_time(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i64, (i64, i64)>) {
-    let mut by_key: BTreeMap<i64, Vec<(&Observation, i64, bool)>> = BTreeMap::new();
-    for (number, observed) in history {
-        let (key, value, appends) = match (observed.operation, observed.outcome) {
-            (Operation::Append { key }, Outcome::Done(value)) => (key, value, true),
-            (Operation::Read { key }, Outcome::Done(value)) => (key, value, false),
-            // An unacknowledged append may have been applied. Reads may observe it, but only after it was
-            // sent.
-            (Operation::Append { key }, _) => match journal.get(number) {
-                Some(&(_, value)) => (key, value, true),
-                None => continue,
-            },
-            _ => continue,
+/// Checks strict serializability by constructing a serial order. An operation can come next if it is next on
+/// each of its counters, and no remaining operation completed before it started.
+fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i64, (i64, i64)>) {
+    // The write of value `v` is step `2v` of its counter, and all reads of that value are step `2v + 1`.
+    let steps_of = |number: i64| match (history[&number].operation, history[&number].outcome) {
+        (Operation::Read { key }, Outcome::Done(value)) => vec![(key, 2 * value + 1, number)],
+        _ => {
+            let writes = [number, number + SECOND].into_iter().filter_map(|it| journal.get(&it));
+            writes.map(|&(key, value)| (key, 2 * value, number)).collect()
+        }
+    };
+    let mut remaining = Vec::from_iter(history.keys().map(|&number| (number, steps_of(number))));
+    remaining.retain(|(_, steps)| !steps.is_empty());
+    let mut steps = BTreeSet::from_iter(remaining.iter().flat_map(|(_, steps)| steps).copied());
+    let reply_of = |number: i64| (history[&number].replied_us.unwrap_or(i64::MAX), number);
+    let mut replies = BTreeSet::from_iter(remaining.iter().map(|(number, _)| reply_of(*number)));
+    let mut values = BTreeMap::new();
+    while let Some(&(first_reply_us, first)) = replies.first() {
+        let is_next = |&(key, step, _): &(i64, i64, i64)| {
+            steps.range((key, 0, 0)..(key, step, 0)).next().is_none()
+                && values.get(&key).copied().unwrap_or(0) == (step - 1) / 2
         };
-        by_key.entry(key).or_default().push((observed, value, appends));
-    }
-    for (key, mut operations) in by_key {
-        operations.sort_by_key(|(observed, ..)| observed.invoked_us);
-        let mut completed: Vec<(i64, i64)> = operations
+        let next = remaining
             .iter()
-            .filter_map(|(observed, value, _)| Some((observed.replied_us?, *value)))
-            .collect();
-        completed.sort_unstable();
-        let (mut next, mut highest_acknowledged) = (0, 0);
-        for (observed, value, appends) in &operations {
-            while next < completed.len() && completed[next].0 < observed.invoked_us {
-                highest_acknowledged = highest_acknowledged.max(completed[next].1);
-                next += 1;
-            }
-            let floor = if *appends { highest_acknowledged + 1 } else { highest_acknowledged };
-            assert!(
-                *value >= floor,
-                "counter {key}: {observed:?} saw {value} after {highest_acknowledged} was acknowledged"
-            );
-        }
-        let writer_of = |value: i64| operations.iter().find(|(_, v, appends)| *appends && *v == value);
-        for (observed, value, appends) in &operations {
-            if *appends || *value == 0 {
-                continue;
-            }
-            let (writer, ..) = writer_of(*value).expect("every value read has a writer");
-            let replied_us = observed.replied_us.expect("a completed read has a reply time");
-            assert!(writer.invoked_us <= replied_us, "counter {key}: {observed:?} read from the future");
+            .position(|(number, own)| history[number].invoked_us <= first_reply_us && own.iter().all(is_next))
+            .unwrap_or_else(|| panic!("no serial order explains operation {first}: {:?}", history[&first]));
+        let (number, own) = remaining.remove(next);
+        replies.remove(&reply_of(number));
+        for step in own {
+            steps.remove(&step);
+            values.insert(step.0, step.1 / 2);
         }
     }
+}
+
+#[test]
+#[should_panic(expected = "no serial order")]
+fn opposite_orders_on_two_counters_are_detected() {
+    let history = [1, 2].map(|number| (number, Observation::new(Operation::Pair { key: 0, other: 1 }, 0)));
+    let journal = [(1, (0, 1)), (2, (0, 2)), (1 + SECOND, (1, 2)), (2 + SECOND, (1, 1))];
+    check_serializable(&history.into(), &journal.into());
 }

@@ -3,9 +3,15 @@
 
 use std::sync::Arc;
 use tollgate_engine::call::{Batch, Call, PayloadKind, ReplySink, Target};
-use tollgate_procedures::{Abort, MultiTx, Procedure, Tx};
+use tollgate_procedures::{Abort, Footprint, MultiTx, Procedure, Tx};
 use tollgate_registry::Registry;
-use tollgate_schema::{codec::ParamWriter, ddl, record::decode_row, value::Value};
+use tollgate_schema::{
+    codec::{ParamReader, ParamWriter},
+    ddl,
+    record::decode_row,
+    ring::Ring,
+    value::Value,
+};
 use tollgate_storage::{Store, dynamic, typed::Access};
 
 const DDL: &str = "
@@ -17,6 +23,9 @@ CREATE TABLE recent (id BIGINT NOT NULL, operation BIGINT NOT NULL, at TIMESTAMP
     USING TTL 1 SECONDS ON COLUMN at BATCH_SIZE 10 MAX_FREQUENCY 20;
 PARTITION TABLE recent ON COLUMN id;
 CREATE VIEW totals AS SELECT id, COUNT(*), MAX(value) FROM journal GROUP BY id;
+CREATE TABLE latest (id BIGINT NOT NULL, at TIMESTAMP NOT NULL, value BIGINT NOT NULL);
+PARTITION TABLE latest ON COLUMN id;
+CREATE INDEX latest_of_id ON latest (id, at);
 ";
 
 /// The largest counter key. Keys start at 0.
@@ -28,19 +37,34 @@ pub(super) const ABORT_EVERY: i64 = 13;
 
 /// Every nth operation, if it is an append, also changes its partition's schema.
 const ALTER_EVERY: i64 = 19;
+/// Number of values of each counter that the history table `latest` retains.
+const LATEST_VALUES: usize = 5;
+
+/// The offset that is added to a pair's operation number for its second append.
+pub(super) const SECOND: i64 = 1_000_000_000;
 
 pub(super) fn registry() -> Registry {
     let procedures = vec![
         Procedure::single("Append", ["id", "operation"], append),
         Procedure::single("Read", ["id"], read).read_only(),
+        Procedure::multi("Pair", ["id", "other", "operation"], pair).with_footprint(pair_footprint),
         Procedure::multi("Everywhere", ["operation"], everywhere),
     ];
     Registry::new().schema("counters", DDL, procedures).expect("valid schema")
 }
 
+/// Returns a counter's value, or an impossible value if its history does not match.
 fn value_of(tx: &Tx<'_>, id: i64) -> Result<i64, Abort> {
     let found = dynamic::find(tx.store(), tx.tables()[0], &[Value::BigInt(id)])?;
-    Ok(found.map_or(0, |row| if let Value::BigInt(v) = row[1] { v } else { unreachable!("BIGINT") }))
+    let value = found.map_or(0, |row| if let Value::BigInt(v) = row[1] { v } else { unreachable!("BIGINT") });
+    let catalog = tx.store().catalog();
+    let latest = catalog.find("latest").expect("the table exists");
+    let history = tx.store().history(latest, id).map(|row| decode_row(catalog.table(latest), row).remove(2));
+    Ok(if history.eq((1..=value).rev().take(LATEST_VALUES).map(Value::BigInt)) {
+        value
+    } else {
+        i64::MAX / 2
+    })
 }
 
 /// Increments the counter, records the operation in the journal, and returns the new value.
@@ -55,6 +79,13 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     dynamic::insert(tx.store_mut(), table + 2, &row, now_us)?;
     let recent = [Value::BigInt(id), Value::BigInt(operation), Value::Timestamp(now_us)];
     dynamic::insert(tx.store_mut(), table + 3, &recent, now_us)?;
+    let latest = tx.store().catalog().find("latest").expect("the table exists");
+    let row = [Value::BigInt(id), Value::Timestamp(now_us), Value::BigInt(value)];
+    dynamic::insert(tx.store_mut(), latest, &row, now_us)?;
+    let oldest = tx.store().history(latest, id).nth(LATEST_VALUES).map(|row| row.to_buf());
+    if let Some(oldest) = oldest {
+        dynamic::delete_row(tx.store_mut(), latest, oldest.as_ref())?;
+    }
     if operation % ABORT_EVERY == 0 {
         return Err(Abort::user("deliberate abort after writing"));
     }
@@ -109,6 +140,24 @@ fn read(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
     value_of(tx, id)
 }
 
+/// Appends to two counters, and returns the new value of the first.
+fn pair(tx: &mut MultiTx<'_>, id: i64, other: i64, operation: i64) -> Result<i64, Abort> {
+    let value = append(&mut tx.partition_of(id), id, operation)?;
+    append(&mut tx.partition_of(other), other, operation + SECOND)?;
+    Ok(value)
+}
+
+/// Sometimes omits the second key, so that the call is restarted after it has written.
+fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
+    let (mut reader, mut footprint) = (ParamReader::new(parameters).ok()?, Footprint::default());
+    footprint.add_integer(ring, reader.take_integer()?);
+    let other = reader.take_integer()?;
+    if reader.take_integer()? % 3 != 0 {
+        footprint.add_integer(ring, other);
+    }
+    Some(footprint)
+}
+
 /// Writes a row in every partition.
 fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     for partition in 0..tx.partitions() {
@@ -123,6 +172,7 @@ fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Operation {
     Append { key: i64 },
+    Pair { key: i64, other: i64 },
     Read { key: i64 },
     Everywhere,
 }
@@ -144,6 +194,7 @@ pub(super) fn batch(
 ) -> Batch {
     let (name, parameters) = match operation {
         Operation::Append { key } => ("Append", vec![key, number]),
+        Operation::Pair { key, other } => ("Pair", vec![key, other, number]),
         Operation::Read { key } => ("Read", vec![key]),
         Operation::Everywhere => ("Everywhere", vec![number]),
     };

@@ -23,7 +23,7 @@ use tollgate_cluster::{
     disk::CrashRetention as KeepOnDisk,
     replica::CommittedEntry,
 };
-use tollgate_engine::{call::Target, expiry::Retention};
+use tollgate_engine::{call::Target, engine::Visit, expiry::Retention};
 use tollgate_schema::{codec::status::Status, ddl, record, ring::Ring, value::Value};
 use tollgate_storage::Store;
 
@@ -44,6 +44,8 @@ pub(super) struct Report {
     pub(super) not_applied: u64,
     pub(super) unknown: u64,
     pub(super) crashes: u64,
+    pub(super) tiered_crashes: u64,
+    pub(super) failed_snapshots: u64,
     pub(super) stalls: u64,
     pub(super) snapshots: u64,
     pub(super) corruptions: corruption::Corruptions,
@@ -277,6 +279,7 @@ impl World {
         let member_us = self.members[member].clock.node_us(self.now_us);
         let Some(up) = self.members[member].running_at(self.now_us) else { return };
         up.consensus.tick();
+        up.finish_jobs(member_us);
         // The executor ticks at half the consensus rate, and the snapshot thread polls twice per second.
         let ticks = self.now_us / TICK_US;
         if ticks % 2 == 0 {
@@ -286,10 +289,8 @@ impl World {
             up.engine.expire(member_us, may_expire, &retention);
         }
         if self.chaos && chance(&mut self.rng, 15) {
-            up.engine
-                .partition_mut(self.rng.random_range(0..PARTITIONS))
-                .expect("the engine owns every partition")
-                .request_digest();
+            up.engine.visit(Visit::once(self.rng.random_range(0..PARTITIONS), |it| it.request_digest()));
+            up.engine.run_queued(member_us);
         }
         if ticks % 20 == 0 && up.consensus.needs_snapshots() {
             self.members[member].freeze(Target::All);
@@ -405,7 +406,11 @@ impl World {
             Ok(count) => self.report.snapshots += u64::from(count),
             // A real server tolerates a failed snapshot, but this disk is broken and would soon crash the
             // member anyway.
-            Err(_) => self.crash(member),
+            Err(error) => {
+                assert!(self.faults.disk_failure > 0, "{error:#}");
+                self.report.failed_snapshots += 1;
+                self.crash(member);
+            }
         }
     }
 
@@ -444,6 +449,7 @@ impl World {
         self.replies(member);
         self.count_repeated(member);
         self.report.crashes += 1;
+        self.report.tiered_crashes += u64::from(stores(&self.members[member]).any(Store::is_tiered));
         let retention =
             [KeepOnDisk::Durable, KeepOnDisk::Subset, KeepOnDisk::Everything][self.rng.random_range(0..3)];
         let seed = self.rng.random();
@@ -492,6 +498,10 @@ impl World {
         // Sometimes snapshot only one partition, so that snapshot positions differ.
         let one = Target::Partition(self.rng.random_range(0..PARTITIONS));
         if self.members[member].running_at(self.now_us).is_some() {
+            if self.faults.disk_failure > 0 && chance(&mut self.rng, 50) {
+                let disk = &self.members[member].disk;
+                disk.crash_at(disk.operations() + self.rng.random_range(1..14));
+            }
             self.members[member].freeze(if self.rng.random() { one } else { Target::All });
             self.pump(member);
         }
@@ -522,7 +532,8 @@ impl World {
         }
         let (key, choice) = (self.rng.random_range(0..=KEYS), self.rng.random_range(0..100));
         let operation = match choice {
-            0..65 => Operation::Append { key },
+            0..45 => Operation::Append { key },
+            45..65 => Operation::Pair { key, other: (key + 1 + choice % KEYS) % (KEYS + 1) },
             65..95 => Operation::Read { key },
             _ => Operation::Everywhere,
         };
@@ -540,7 +551,7 @@ impl World {
 
     fn submit_to(&mut self, client: usize, member: usize, operation: Operation, retry_of: Option<i64>) {
         let target = match operation {
-            Operation::Everywhere => Target::All,
+            Operation::Everywhere | Operation::Pair { .. } => Target::All,
             Operation::Append { key } | Operation::Read { key } => {
                 Target::Partition(self.ring.partition_of_int(key))
             }
@@ -571,7 +582,10 @@ impl World {
         let sink = self.members[member].up.as_ref().expect("the member is running").inbox.clone();
         let batch = workload::batch(self.members[member].registry(), operation, number, target, sink);
         let now_us = self.now_us;
-        self.members[member].call(&batch, now_us);
+        match self.chaos && chance(&mut self.rng, 150) {
+            true => self.members[member].call_slowly(batch, now_us),
+            false => self.members[member].call(&batch, now_us),
+        }
         self.pump(member);
     }
 

@@ -241,6 +241,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
             created_us: 1,
             state_us: 2,
             manifest: Bytes::from_static(b"manifest"),
+            files: Vec::new(),
         };
         let mut pace = |_| Ok(());
         let writer = SnapshotWriter::create(Arc::new(disk.clone()), Path::new("snapshots"), &head, &mut pace);

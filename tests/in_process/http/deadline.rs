@@ -19,11 +19,9 @@ fn missed_deadline_returns_fallback_and_still_records_event() {
         assert_eq!(pay("t0", 5, wrong).json()["error"]["parameter"], "Deadline-Ms");
     }
 
-    let mailboxes = server.node().executors().mailboxes();
-    let executors: Vec<_> = mailboxes.iter().map(|mailbox| mailbox.lock_worker()).collect();
+    let paused = server.node().executors().pause();
     let (late, invalid) = (pay("t1", 5, "5"), pay("t2", 0, "5"));
-    drop(executors);
-    mailboxes.iter().for_each(|mailbox| mailbox.after_unlock());
+    drop(paused);
     assert_eq!((late.status, invalid.status), (202, 422));
     let late = late.json();
     assert_eq!(json!([late["risk_score"], late["decision"], late["user_id"]]), json!([-1, "REVIEW", "u1"]));

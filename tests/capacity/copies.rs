@@ -1,0 +1,86 @@
+//! Entity copies on a real server: backfill from disk, crash recovery and concurrent decisions.
+
+use crate::support::{Server, Settings, http};
+use serde_json::{Value as Json, json};
+use std::{net::SocketAddr, ops::Range, thread};
+
+const SCHEMA: &str = "
+    CREATE TABLE visits (who BIGINT NOT NULL, id BIGINT NOT NULL, device BIGINT, at TIMESTAMP NOT NULL);
+    PARTITION TABLE visits ON COLUMN who;
+    CREATE INDEX of_who ON visits (who, at);";
+
+const POLICY: &str = "
+    policy = 'visit'
+    event = { table = 'visits', time = 'at', id = 'id' }
+    entities = { guest = 'who', phone = 'device' }
+    http = { path = '/visit', body = { who = 'who', id = 'id', device = 'device' } }
+    otherwise = { action = 'ACCEPT' }";
+
+const RULE: &str = r#"
+    let.earlier = 'phone.visits.within("1h").size()'
+    [[rule]]
+    name = 'count'
+    when = 'who >= 0'
+    reason = '{earlier}'
+    action = 'REVIEW'"#;
+
+fn post(address: SocketAddr, path: &str, body: Json) -> Json {
+    let reply = http::post(address, path, "application/json", &body.to_string()).expect("a response");
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    reply.json()
+}
+
+/// Decides a visit and returns the number of earlier visits with its device.
+fn visit(address: SocketAddr, who: u32, device: u32) -> u32 {
+    let reply = post(address, "/visit", json!({ "who": who, "id": device * 1000 + who, "device": device }));
+    reply["reasons"][0].as_str().and_then(|text| text.parse().ok()).expect("a count")
+}
+
+/// Lets several guests race for each device, and checks that each saw all earlier ones.
+fn race(address: SocketAddr, devices: Range<u32>, earlier: u32) {
+    for device in devices {
+        let guests = [0, 1, 2, 3, 4, 5].map(|who| thread::spawn(move || visit(address, who, device)));
+        let mut counts = guests.map(|guest| guest.join().expect("the visit succeeds") - earlier);
+        counts.sort_unstable();
+        assert_eq!(counts, [0, 1, 2, 3, 4, 5], "device {device}");
+    }
+}
+
+#[test]
+fn backfill_survives_restart_and_races_have_one_winner() {
+    let settings =
+        Settings { partitions: 16, sections: "[snapshot]\ninline_bytes = 0", ..Settings::default() };
+    let mut server = Server::with(&settings);
+    let address = server.http;
+    let sql = |text: &str| post(address, "/api/v1/sql", json!({ "sql": text }));
+    let deploy = |policy: &str| {
+        post(address, "/api/v1/packs/p", json!({ "files": { "schema.sql": SCHEMA, "visit.toml": policy } }))
+    };
+    deploy(POLICY);
+    sql("INSERT INTO visits SELECT n, -n, MOD(n, 100), NOW FROM GENERATE_SERIES(1, 10000) AS g(n)");
+    post(address, "/api/v1/admin/snapshot", json!({}));
+    sql("CREATE INDEX of_device ON visits (device, at)");
+    deploy(&format!("{POLICY}{RULE}"));
+    server.wait_for_log("building entity copies");
+    race(address, 0..1, 100);
+    server.kill();
+    // On a busy machine, the backfill can finish before the kill.
+    let was_complete = server.log().contains("entity copies are complete");
+    server.restart();
+    race(address, 1..10, 100);
+    if !was_complete {
+        server.wait_for_log("entity copies are complete");
+    }
+    for device in 0..100 {
+        assert_eq!(visit(address, 6, device), if device < 10 { 106 } else { 100 }, "device {device}");
+    }
+    race(address, 100..130, 0);
+
+    post(address, "/api/v1/admin/snapshot", json!({}));
+    sql("INSERT INTO visits VALUES (77, 0, 500, NOW)");
+    sql("UPDATE visits SET device = 500 WHERE who = 20");
+    sql("DELETE FROM visits WHERE id = -21");
+    server.kill();
+    server.restart();
+    assert_eq!([500, 20, 21].map(|device| visit(address, 7, device)), [2, 100, 100]);
+}

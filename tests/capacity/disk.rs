@@ -1,0 +1,219 @@
+//! The disk tier under kills, corruption, memory pressure, erasure and snapshot transfer.
+
+use crate::support::{
+    Server, Settings,
+    cluster::{self, Cluster, run_cli},
+    files,
+    http::{self, Reply},
+    wait,
+};
+use serde_json::{Value as Json, json};
+use std::{collections::BTreeSet, fs, net::SocketAddr, ops::Range, path::PathBuf};
+
+const SCHEMA: &str = "
+    CREATE TABLE pays (account VARCHAR(32) NOT NULL, at TIMESTAMP NOT NULL, id BIGINT NOT NULL);
+    PARTITION TABLE pays ON COLUMN account;
+    CREATE INDEX pays_of_account ON pays (account, at);";
+
+const POLICY: &str = "
+    policy = 'pays'
+    event = { table = 'pays', time = 'at', id = 'id' }
+    entities.user = 'account'
+    http.path = '/pay'
+    otherwise.action = 'PASS'";
+
+const NOTES: &str = "
+    CREATE TABLE notes (id BIGINT NOT NULL, at TIMESTAMP NOT NULL, text VARCHAR(20000 BYTES)) TIERED;
+    PARTITION TABLE notes ON COLUMN id;
+    CREATE INDEX notes_of_id ON notes (id, at)";
+
+fn settings() -> Settings {
+    Settings { partitions: 2, sections: "[snapshot]\ninline_bytes = 0\n", ..Settings::default() }
+}
+
+fn post(address: SocketAddr, path: &str, body: &Json) -> Option<Reply> {
+    http::post(address, path, "application/json", &body.to_string()).ok()
+}
+
+/// Sends a request, and retries it while a cluster has no leader.
+fn succeed(server: &Server, path: &str, body: &Json) -> Json {
+    let reply = wait::until(|| post(server.http, path, body).filter(|reply| reply.status != 503)).unwrap();
+    assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+    reply.json()
+}
+
+fn sql(server: &Server, text: &str) -> Reply {
+    post(server.http, "/api/v1/sql", &json!({ "sql": text })).unwrap()
+}
+
+fn deploy(server: &Server) {
+    succeed(server, "/api/v1/packs/shop", &json!({ "files": { "schema.sql": SCHEMA, "pays.toml": POLICY } }));
+}
+
+fn pay(server: &Server, ids: Range<u64>) {
+    ids.for_each(|id| {
+        _ = succeed(server, "/pay", &json!({ "account": format!("holder-{}", id % 7), "id": id }))
+    });
+}
+
+fn snapshot(server: &Server) {
+    succeed(server, "/api/v1/admin/snapshot", &json!({}));
+}
+
+/// Asserts that a table has `count` rows, whose IDs add up to the sum of `0..count`.
+#[track_caller]
+fn assert_rows(server: &Server, table: &str, count: u64) {
+    let query = json!({ "sql": format!("SELECT COUNT(*), SUM(id) FROM {table}") });
+    let reply = succeed(server, "/api/v1/sql", &query).to_string();
+    assert!(reply.contains(&format!("[[{count},{}]]", (0..count).sum::<u64>())), "{count}: {reply}");
+}
+
+fn data_files(server: &Server) -> BTreeSet<PathBuf> {
+    let paths = fs::read_dir(server.data_directory().join("snapshots")).unwrap().map(|it| it.unwrap().path());
+    paths.filter(|path| path.extension().is_some_and(|it| it == "sst")).collect()
+}
+
+#[test]
+fn new_index_on_disk_rows_starts_a_flush() {
+    let server = Server::with(&settings());
+    deploy(&server);
+    pay(&server, 0..10);
+    snapshot(&server);
+    let before = data_files(&server);
+    assert_eq!(sql(&server, "CREATE INDEX pays_by_id ON pays (id)").status, 200);
+    wait::until(|| (!data_files(&server).is_subset(&before)).then_some(())).unwrap();
+    assert_rows(&server, "pays", 10);
+}
+
+#[test]
+fn acknowledged_decisions_survive_kills_during_flushes() {
+    let (mut server, mut count) = (Server::with(&settings()), 0);
+    deploy(&server);
+    for round in 0..5 {
+        let address = server.http;
+        let flusher =
+            std::thread::spawn(
+                move || while post(address, "/api/v1/admin/snapshot", &json!({})).is_some() {},
+            );
+        let (before, first) = (data_files(&server), count);
+        wait::until(|| {
+            pay(&server, count..count + 5);
+            count += 5;
+            (data_files(&server).difference(&before).count() > round % 3).then_some(())
+        })
+        .unwrap();
+        server.kill();
+        flusher.join().unwrap();
+        server.restart();
+        assert_rows(&server, "pays", count);
+        // Retries are recognized, so they add no rows.
+        pay(&server, first..count);
+        assert_rows(&server, "pays", count);
+    }
+}
+
+#[test]
+fn recovery_falls_back_from_a_bad_data_file_or_refuses_to_start() {
+    let mut server = Server::with(&Settings { partitions: 1, ..settings() });
+    deploy(&server);
+    let mut flushed = Vec::new();
+    for round in 0..3 {
+        let before = data_files(&server);
+        pay(&server, round * 10..round * 10 + 10);
+        snapshot(&server);
+        flushed.push(
+            data_files(&server)
+                .difference(&before)
+                .max_by_key(|path| path.metadata().unwrap().len())
+                .unwrap()
+                .clone(),
+        );
+    }
+    pay(&server, 30..35);
+    let mut flipped = fs::read(&flushed[2]).unwrap();
+    flipped[100] ^= 1;
+    for content in [Some(&flipped[..]), Some(&flipped[..50]), None] {
+        server.kill();
+        content.map_or_else(|| fs::remove_file(&flushed[2]), |bytes| fs::write(&flushed[2], bytes)).unwrap();
+        let verified = server.command(&["log", "verify", server.data_directory().to_str().unwrap()]).output();
+        assert!(String::from_utf8_lossy(&verified.unwrap().stderr).contains(".sst"));
+        server.restart();
+        assert_rows(&server, "pays", 35);
+    }
+    server.kill();
+    fs::remove_file(&flushed[0]).unwrap();
+    server.spawn();
+    assert!(!server.wait_for_exit().success());
+    server.wait_for_log(flushed[0].file_name().unwrap().to_str().unwrap());
+    assert!(flushed[1].exists(), "a failed start removes nothing");
+}
+
+#[test]
+fn erasure_purges_the_data_files() {
+    let mut server = Server::with(&settings());
+    deploy(&server);
+    // Compression leaves the first occurrence of a name intact, because it shares no substring with other
+    // data.
+    let (erased, retained) = ("QzXwVuKjHgFy", "MnBpLoRtGcWe");
+    for (id, account) in [erased, retained, erased].into_iter().enumerate() {
+        succeed(&server, "/pay", &json!({ "account": format!("{account}!"), "id": id }));
+        snapshot(&server);
+    }
+    assert!(data_files(&server).iter().any(|path| files::contents(path).contains(erased)));
+    run_cli(&server, &["rules", "erase", "shop", "user", &format!("{erased}!")]);
+    server.kill();
+    let contents = files::contents(&server.data_directory());
+    assert!(!contents.contains(erased) && contents.contains(retained));
+}
+
+#[test]
+fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
+    let mut cluster = Cluster::start(&Settings { partitions: 1, ..settings() });
+    let leader = cluster.leader();
+    deploy(&cluster.nodes[leader]);
+    let follower = (leader + 1) % 3;
+    for (round, expected) in [(0, "fetched=2 reused=0"), (1, "fetched=2 reused=1")] {
+        cluster.nodes[follower].kill();
+        if round == 0 {
+            fs::remove_dir_all(cluster.nodes[follower].data_directory()).unwrap();
+        }
+        // The log is not truncated while the follower seems alive.
+        wait::until(|| {
+            cluster::report(&cluster.nodes[leader]).members().any(|node| !node.view.is_alive).then_some(())
+        })
+        .unwrap();
+        pay(&cluster.nodes[leader], round * 20..round * 20 + 20);
+        (0..3).for_each(|_| snapshot(&cluster.nodes[leader]));
+        cluster.nodes[follower].spawn();
+        cluster.nodes[follower].wait_for_log(expected);
+        cluster.leader();
+    }
+    cluster::transfer(&cluster.nodes[leader], &follower.to_string());
+    cluster.nodes[leader].kill();
+    pay(&cluster.nodes[follower], 30..50);
+    assert_rows(&cluster.nodes[follower], "pays", 50);
+}
+
+#[test]
+fn data_and_log_larger_than_the_memory_limit_are_served() {
+    let mut server = Server::with(&Settings { sections: "[limits]\nmemory_bytes = '8GiB'\n", ..settings() });
+    assert_eq!(sql(&server, NOTES).status, 200);
+    let add_megabytes = |server: &Server, steps: Range<u64>| {
+        for step in steps {
+            let series = format!("GENERATE_SERIES({}, {}) AS s(g)", step * 50, step * 50 + 49);
+            let reply =
+                sql(server, &format!("INSERT INTO notes SELECT g, NOW, REPEAT('x', 20000) FROM {series}"));
+            assert_eq!(reply.status, 200, "step {step}: {}", reply.body);
+        }
+    };
+    add_megabytes(&server, 0..150);
+    server.kill();
+    assert!(data_files(&server).is_empty());
+    server.change_config("8GiB", "128MiB");
+    server.restart();
+    add_megabytes(&server, 150..350);
+    assert_rows(&server, "notes", 350 * 50);
+    let reply = sql(&server, "CREATE UNIQUE INDEX one_note ON notes (id)");
+    assert!(reply.body.contains("back into memory"), "{}", reply.body);
+    assert!(!server.log().contains("writes are rejected"));
+}

@@ -1,0 +1,9 @@
+//! Tests of the disk tier, entity copies, hot keys and parallel execution.
+mod backups;
+mod copies;
+mod disk;
+mod lists;
+mod network_threads;
+mod readers;
+mod scheduling;
+mod status;
