@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand};
 
+use crate::checkout;
 use crate::contenders::{Kind, Options};
 use crate::node::history::History;
 use crate::risk;
@@ -31,6 +32,9 @@ pub(crate) struct SuiteArgs {
     /// Regenerate the page and the chart from bench/results.json without measuring
     #[arg(long, conflicts_with = "resume")]
     pub(crate) render_only: bool,
+    /// Measure only this benchmark, such as `checkout`, and keep the other samples
+    #[arg(long, value_name = "BENCHMARK", conflicts_with_all = ["resume", "render_only"])]
+    pub(crate) only: Option<String>,
 }
 
 #[derive(Subcommand)]
@@ -39,6 +43,8 @@ pub(crate) enum Command {
     Suite(SuiteArgs),
     /// Compare systems on transit taps: saturated, at half load, and one call at a time
     Taps(TapsArgs),
+    /// Compare the CPU cost of systems on a policy with three entities and skewed keys
+    Checkout(CheckoutArgs),
     /// Measure memory use per card and per stored tap
     Memory(NodeArgs),
     /// Measure crash recovery time from the write-ahead log and from a snapshot
@@ -163,6 +169,27 @@ impl TapsArgs {
 }
 
 #[derive(Args)]
+pub(crate) struct CheckoutArgs {
+    /// Systems to measure, in order
+    #[arg(long, value_delimiter = ',', default_value = "tollgate,redis,postgres")]
+    pub(crate) contenders: Vec<checkout::Kind>,
+    /// Number of timed requests for each system
+    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..))]
+    pub(crate) checkouts: u32,
+    /// Number of requests to send one at a time, and check exactly, before timing starts
+    #[arg(long, default_value_t = 3_000, value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) verify: u32,
+    /// Number of connections [default: 16 for PostgreSQL, otherwise 128]
+    #[arg(long, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    pub(crate) connections: Option<u16>,
+    /// Seed for the generated checkouts
+    #[arg(long, default_value_t = 1)]
+    pub(crate) seed: u64,
+    #[command(flatten)]
+    pub(crate) tollgate: TollgateArgs,
+}
+
+#[derive(Args, Default)]
 pub(crate) struct TollgateArgs {
     /// Tollgate binary [default: `tollgate` in the same directory as `bench`]
     #[arg(long = "tollgate", value_name = "PATH")]

@@ -81,16 +81,16 @@ pub(crate) fn resident_bytes(process_id: u32) -> u64 {
     value_of(&status, "VmRSS").and_then(first_number).unwrap_or(0) * 1024
 }
 
-/// Returns the CPU time used by a process and its running children.
+/// Returns the CPU time used by a process and its children, including those that have exited.
 pub(crate) fn cpu_seconds(process_id: u32) -> f64 {
     let mut ticks = 0;
     for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
         let Some(id) = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else { continue };
         let stat = std::fs::read_to_string(entry.path().join("stat")).unwrap_or_default();
-        if let Some((parent, used)) = stat_ticks(&stat)
+        if let Some((parent, used, reaped)) = stat_ticks(&stat)
             && (id == process_id || parent == process_id)
         {
-            ticks += used;
+            ticks += used + reaped;
         }
     }
     ticks as f64 / TICKS_PER_SECOND
@@ -99,16 +99,17 @@ pub(crate) fn cpu_seconds(process_id: u32) -> f64 {
 /// Returns the CPU time used by this process.
 pub(crate) fn generator_cpu_seconds() -> f64 {
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    stat_ticks(&stat).map_or(0.0, |(_, ticks)| ticks as f64 / TICKS_PER_SECOND)
+    stat_ticks(&stat).map_or(0.0, |(_, ticks, _)| ticks as f64 / TICKS_PER_SECOND)
 }
 
-/// Parses `/proc/PID/stat` and returns the parent process ID and the CPU time in ticks.
-fn stat_ticks(stat: &str) -> Option<(u32, u64)> {
+/// Parses `/proc/PID/stat` and returns the parent process ID, the CPU time in ticks, and that of exited
+/// children.
+fn stat_ticks(stat: &str) -> Option<(u32, u64, u64)> {
     // The parenthesized process name may contain spaces, so split after it. The next field is number 3.
     let (_, rest) = stat.rsplit_once(") ")?;
     let fields: Vec<&str> = rest.split_whitespace().collect();
     let number = |field: usize| fields.get(field - 3)?.parse::<u64>().ok();
-    Some((number(4)? as u32, number(14)? + number(15)?))
+    Some((number(4)? as u32, number(14)? + number(15)?, number(16)? + number(17)?))
 }
 
 /// Looks up `name` in text that consists of `name: value` lines.

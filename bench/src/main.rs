@@ -4,6 +4,7 @@
 //! protocol clients. Rule evaluation, decisions and authorization are also measured in process.
 
 mod cards;
+mod checkout;
 mod cli;
 mod clock;
 mod cluster;
@@ -61,6 +62,7 @@ fn main() -> anyhow::Result<()> {
 fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
     match command {
         Command::Taps(args) => measure_taps(args, samples)?,
+        Command::Checkout(args) => checkout::run(args, samples)?,
         Command::Memory(args) => {
             report::memory(samples, &node::memory::run(&args.history(), &args.tollgate.options())?)
         }

@@ -36,28 +36,38 @@ struct Benchmark {
 }
 
 /// The contents of `results.json`.
-#[derive(Deserialize, Serialize)]
+#[derive(Default, Deserialize, Serialize)]
 struct Results {
     /// The machine and the build, as a Markdown list.
     environment: String,
     /// Samples by benchmark command.
     samples: BTreeMap<String, Samples>,
+    /// The environment of each benchmark that was measured separately, by command.
+    #[serde(default)]
+    separate: BTreeMap<String, String>,
 }
 
 /// Runs the suite. A failed benchmark does not stop the others, but nothing is rendered until all succeed.
 pub(crate) fn run(args: &SuiteArgs) -> Result<()> {
     let suite: Suite = toml::from_str(&read("suite.toml")?)?;
-    let results = if args.render_only { load()? } else { measure(&suite, args.resume)? };
+    let results = if args.render_only { load()? } else { measure(&suite, args)? };
     for (name, contents) in render(&suite, &results)? {
         fs::write(path(name), contents).with_context(|| format!("cannot write {name}"))?;
     }
     Ok(())
 }
 
-fn measure(suite: &Suite, resume: bool) -> Result<Results> {
+fn measure(suite: &Suite, args: &SuiteArgs) -> Result<Results> {
     let program = std::env::current_exe()?;
-    let mut results = Results { environment: environment(&program)?, samples: BTreeMap::new() };
-    if resume {
+    let mut results = Results { environment: environment(&program)?, ..Results::default() };
+    if let Some(name) = &args.only {
+        let mut commands = suite.benchmark.iter().map(|benchmark| &benchmark.command);
+        let command = commands.find(|command| command.split(' ').next() == Some(name));
+        let command = command.with_context(|| format!("suite.toml has no benchmark named {name}"))?;
+        let environment = std::mem::replace(&mut results, load()?).environment;
+        results.samples.remove(command);
+        results.separate.insert(command.clone(), environment);
+    } else if args.resume {
         let saved = load()?;
         ensure!(
             saved.environment == results.environment,
@@ -106,6 +116,9 @@ fn render(suite: &Suite, results: &Results) -> Result<Vec<(&'static str, String)
             || format!("no results for `bench {command}`; fix the error and run `bench suite --resume`");
         let samples = results.samples.get(command).with_context(missing)?;
         write!(page, "\n## {title}\n\n{method}\n`bench {command}`\n\n{}", samples.to_markdown())?;
+        if let Some(environment) = results.separate.get(command) {
+            write!(page, "\nThis benchmark was measured separately:\n\n{environment}")?;
+        }
         if command.starts_with("taps ") {
             files.push(("../docs/images/throughput.svg", chart(samples)?));
         }

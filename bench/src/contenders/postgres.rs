@@ -89,6 +89,18 @@ impl Postgres {
         format!("postgres://{USER}@{}/{USER}", self.address)
     }
 
+    /// Executes statements in a new session.
+    pub(crate) fn execute(&self, sql: &str) -> anyhow::Result<()> {
+        exchange(&mut self.session()?, &query(sql))
+    }
+
+    /// Opens a session and prepares `sql` in it.
+    pub(crate) fn prepared_session(&self, sql: &str) -> anyhow::Result<TcpStream> {
+        let mut session = self.session()?;
+        exchange(&mut session, &prepare(sql)).context("preparing the call")?;
+        Ok(session)
+    }
+
     /// Opens a session without preparing any statement.
     fn session(&self) -> anyhow::Result<TcpStream> {
         let mut socket = TcpStream::connect(self.address).context("connecting to PostgreSQL")?;
@@ -144,9 +156,7 @@ impl Contender for Postgres {
     }
 
     fn connect(&self) -> anyhow::Result<TcpStream> {
-        let mut session = self.session()?;
-        exchange(&mut session, &prepare()).context("preparing the call")?;
-        Ok(session)
+        self.prepared_session("SELECT card_accepted, message FROM validate_entry($1, $2, $3, $4, $5)")
     }
 
     fn codec(&self) -> Box<dyn Codec> {

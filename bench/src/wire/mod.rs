@@ -35,6 +35,19 @@ pub(crate) trait Codec<Call = Tap> {
     fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)>;
 }
 
+/// A codec for requests that are already encoded, whose replies have the same form as those of taps.
+pub(crate) struct PreEncoded<C>(pub(crate) C);
+
+impl<C: Codec> Codec<Vec<u8>> for PreEncoded<C> {
+    fn encode(&mut self, _handle: u64, request: &Vec<u8>, out: &mut Vec<u8>) {
+        out.extend_from_slice(request);
+    }
+
+    fn decode_reply<'a>(&mut self, bytes: &'a [u8]) -> Parsed<(usize, Reply<'a>)> {
+        self.0.decode_reply(bytes)
+    }
+}
+
 /// A protocol violation in a contender's reply.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct WireError {

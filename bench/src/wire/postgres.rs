@@ -18,11 +18,6 @@ const MAX_MESSAGE_BYTES: i32 = 64 << 20;
 /// Name of the prepared statement, one byte to keep each call short.
 const STATEMENT: &str = "v";
 
-// Type OIDs of the parameters.
-const INT2: u32 = 21;
-const INT4: u32 = 23;
-const INT8: u32 = 20;
-
 /// Encodes a StartupMessage.
 pub(crate) fn startup(user: &str, database: &str) -> Vec<u8> {
     let mut body = PROTOCOL_VERSION.to_be_bytes().to_vec();
@@ -39,16 +34,30 @@ pub(crate) fn query(sql: &str) -> Vec<u8> {
     message(b'Q', &body)
 }
 
-/// Encodes the Parse and Sync messages that prepare the tap statement.
-pub(crate) fn prepare() -> Vec<u8> {
+/// Encodes the Parse and Sync messages that prepare `sql`. The server infers the parameter types.
+pub(crate) fn prepare(sql: &str) -> Vec<u8> {
     let mut body = Vec::new();
     push_text(STATEMENT, &mut body);
-    push_text("SELECT card_accepted, message FROM validate_entry($1, $2, $3, $4, $5)", &mut body);
-    body.extend_from_slice(&5u16.to_be_bytes());
-    for type_id in [INT4, INT8, INT4, INT2, INT4] {
-        body.extend_from_slice(&type_id.to_be_bytes());
-    }
+    push_text(sql, &mut body);
+    body.extend_from_slice(&0u16.to_be_bytes());
     [message(b'P', &body), message(b'S', &[])].concat()
+}
+
+/// Encodes the messages that run the prepared statement with binary parameters and results.
+pub(crate) fn execute(parameters: &[&[u8]]) -> Vec<u8> {
+    // A single format code applies to all values.
+    const ALL_BINARY: [u8; 4] = [0, 1, 0, 1];
+    let mut bind = Vec::new();
+    push_text("", &mut bind);
+    push_text(STATEMENT, &mut bind);
+    bind.extend_from_slice(&ALL_BINARY);
+    bind.extend_from_slice(&(parameters.len() as u16).to_be_bytes());
+    for parameter in parameters {
+        bind.extend_from_slice(&(parameter.len() as u32).to_be_bytes());
+        bind.extend_from_slice(parameter);
+    }
+    bind.extend_from_slice(&ALL_BINARY);
+    [message(b'B', &bind), message(b'E', &[0; 5]), message(b'S', &[])].concat()
 }
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
@@ -99,20 +108,7 @@ pub(crate) struct PostgresCodec {
 
 impl PostgresCodec {
     pub(crate) fn new() -> Self {
-        let mut bind = Vec::new();
-        push_text("", &mut bind);
-        push_text(STATEMENT, &mut bind);
-        // A single format code selects binary for all parameters.
-        bind.extend_from_slice(&[0, 1, 0, 1, 0, 5]);
-        bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
-        bind.extend_from_slice(&[0, 0, 0, 8, 0, 0, 0, 0, 0, 0, 0, 0]);
-        bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
-        bind.extend_from_slice(&[0, 0, 0, 2, 0, ENTRY as u8]);
-        bind.extend_from_slice(&[0, 0, 0, 4, 0, 0, 0, 0]);
-        // Request all result columns in binary.
-        bind.extend_from_slice(&[0, 1, 0, 1]);
-        let execute = message(b'E', &[0, 0, 0, 0, 0]);
-        Self { tap: [message(b'B', &bind), execute, message(b'S', &[])].concat() }
+        Self { tap: execute(&[&[0; 4], &[0; 8], &[0; 4], &[0, ENTRY as u8], &[0; 4]]) }
     }
 }
 
