@@ -168,10 +168,15 @@ impl Executors {
     }
 }
 
-/// Does a partition's periodic work.
+/// Deletes a bounded number of a partition's expired rows.
+pub(super) fn expire(context: &ExecutorContext, partition: &mut Partition) {
+    let registry = context.registry.get_owned();
+    partition.expire(&registry, clock::wall_us(), clock::is_trusted(), &context.retention.read());
+}
+
+/// Does a partition's periodic work, except for expiry.
 pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, measures_memory: bool) {
     let registry = &context.registry;
-    partition.expire(&registry.get_owned(), clock::wall_us(), clock::is_trusted(), &context.retention.read());
     // Compile a follower's procedures now, so that they are ready if it becomes the leader.
     if context.is_in_cluster && partition.id == 0 && !partition.is_serving() {
         partition.sync_registry(registry);

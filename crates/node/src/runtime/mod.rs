@@ -15,6 +15,7 @@ pub mod directory;
 pub mod disk_tier;
 pub mod executor;
 pub mod executors;
+mod expiry_throttle;
 pub mod log_end;
 pub mod log_repair;
 pub mod log_thread;

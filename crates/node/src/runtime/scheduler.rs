@@ -6,6 +6,7 @@
 
 use super::{
     executor::{self, ExecutorContext},
+    expiry_throttle::ExpiryThrottle,
     mailbox::{Input, LogNotification, Mailbox},
 };
 use crossbeam::channel::Sender;
@@ -71,6 +72,7 @@ pub(super) struct Scheduler {
     permits_to_release: usize,
     /// A token for each partition, which its maintenance visit holds until it has run.
     maintenance: Vec<Arc<()>>,
+    expiry: ExpiryThrottle,
     ticks: u64,
     /// Number of consecutive ticks without log growth or waiting work.
     quiet_ticks: u64,
@@ -98,6 +100,7 @@ impl Scheduler {
             active_max,
             weight_since_wakeup: 0,
             permits_to_release: 0,
+            expiry: ExpiryThrottle::default(),
             ticks: 0,
             quiet_ticks: 0,
             stopping: false,
@@ -287,12 +290,17 @@ impl Scheduler {
             self.context.executors.0.heartbeat.store(true, Relaxed);
         }
         let measures_memory = self.ticks.is_multiple_of(MEMORY_TICKS);
+        let permit = self.expiry.tick();
         // A busy partition skips ticks, but has room for one more visit that measures its memory.
         let visits_max = if self.stopping { 0 } else { 1 + usize::from(measures_memory) };
         for (token, id) in self.maintenance.iter().zip(0..) {
             if Arc::strong_count(token) <= visits_max {
                 let (context, token) = (self.context.clone(), token.clone());
+                let permit = permit.clone();
                 let visit = Visit::once(id, move |partition| {
+                    if let Some(_expiring) = permit.upgrade() {
+                        executor::expire(&context, partition);
+                    }
                     executor::maintain(&context, partition, measures_memory);
                     drop(token);
                 });
