@@ -123,7 +123,7 @@ impl Scheduler {
         for _ in 0..mailbox.inputs.len() {
             mailbox.inputs.pop().into_iter().for_each(|input| self.handle_input(input));
         }
-        if self.permits_to_release > 0 && !self.engine.is_full() {
+        if self.permits_to_release > 0 && !self.is_overloaded() {
             mailbox.permits.add_permits(std::mem::take(&mut self.permits_to_release));
         }
         let now_us = clock::stopwatch_us();
@@ -139,6 +139,13 @@ impl Scheduler {
         // Go idle only after memory has been measured since the last change.
         mailbox.set_idle(self.quiet_ticks > MEMORY_TICKS);
         Ok((lease, self.can_start_job(now_us) && self.needs_executor(running, quick)))
+    }
+
+    /// Returns whether to withhold queue permits. Once every executor has a full job waiting, a longer queue
+    /// only adds latency, unless the waiting calls are held up by a long call.
+    fn is_overloaded(&self) -> bool {
+        let has_backlog = self.engine.waiting_weight() > JOB_CALLS_MAX * self.active_max;
+        self.engine.is_full() || has_backlog && self.engine.long_partitions().is_empty()
     }
 
     pub(super) fn has_stopped(&self) -> bool {
