@@ -96,8 +96,12 @@ fn scan(
     request: &Request,
 ) -> Result<Vec<StatementResult>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
+    let tables = Vec::from_iter(queries.iter().flat_map(|query| query.tables()));
+    let board = &job.service.board;
+    job.watch
+        .allow_disk_scan(board.sum_tables(|it| if tables.contains(&it.table) { it.disk_bytes } else { 0 }));
     let execute = |partitions: Partitions<'_>| {
-        let mut throttle = job.service.board.throttle();
+        let mut throttle = board.throttle();
         let mut monitor = job.monitor();
         let watch = &mut |usage| {
             job.watch.exclude_wait(throttle.pause_if_busy());

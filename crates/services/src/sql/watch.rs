@@ -53,6 +53,13 @@ impl Watch {
         *self.waited.lock() += pause;
     }
 
+    /// Extends the server's query time limit for a scan of tables that have `bytes` of rows on disk. With a
+    /// fixed limit, a large table could never be scanned.
+    pub(super) fn allow_disk_scan(&self, bytes: u64) {
+        const BYTES_PER_SECOND_MIN: u64 = 4 << 20;
+        self.exclude_wait(Duration::from_secs(bytes / BYTES_PER_SECOND_MIN));
+    }
+
     /// Returns the time from the start to the deadline.
     fn time_limit(&self) -> Duration {
         (QUERY_MAX + *self.waited.lock()).min(self.timeout.unwrap_or(Duration::MAX))
