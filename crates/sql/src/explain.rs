@@ -101,6 +101,14 @@ fn scan(scan: &Scan, catalog: &Catalog) -> String {
             indexes.nth(index).map_or("", |name| name)
         ),
     };
+    let access = scan.view.as_ref().map_or(access, |it| {
+        let method = match it.key {
+            Some(_) => "Key lookup",
+            None if it.from.is_empty() && it.to.is_empty() => "Full scan",
+            None => "Time range scan",
+        };
+        format!("{method} on TOLLGATE.{}", it.view.definition().name.to_uppercase())
+    });
     let partitions = match scan.placement {
         Placement::Replicated => "any partition",
         Placement::Key(_) => "a single partition",

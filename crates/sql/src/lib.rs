@@ -25,6 +25,7 @@ pub mod plan;
 mod planner;
 mod query;
 mod script;
+pub mod system_view;
 #[cfg(test)]
 mod tests;
 mod transaction;

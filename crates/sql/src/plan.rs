@@ -3,6 +3,7 @@
 use crate::{
     ResultSet, TableFunction,
     expression::{Expr, Slot, Slots},
+    system_view::SystemView,
 };
 use std::{ops::RangeInclusive, sync::Arc};
 use tollgate_schema::{catalog::TableId, mask::Mask, row, types::Type};
@@ -146,6 +147,19 @@ pub(crate) struct Scan {
     /// Columns that are loaded only for rows that satisfy the conditions.
     pub(crate) late: Vec<Load>,
     pub(crate) summary: Option<Summary>,
+    /// If set, this view produces the rows, and only the slots of `columns` are meaningful.
+    pub(crate) view: Option<Box<ViewScan>>,
+}
+
+/// The access to a system view. The scan's conditions include these restrictions.
+#[derive(Clone, Debug)]
+pub(crate) struct ViewScan {
+    pub(crate) view: Arc<dyn SystemView>,
+    /// A key column, and its value or an array of values.
+    pub(crate) key: Option<(usize, Expr)>,
+    /// Inclusive bounds on the time column.
+    pub(crate) from: Vec<Expr>,
+    pub(crate) to: Vec<Expr>,
 }
 
 /// Pre-aggregation in a full scan. The scan groups rows by all columns that are used outside aggregates, and

@@ -14,6 +14,7 @@ pub(crate) mod scan;
 mod sets;
 pub(crate) mod sort;
 mod summary;
+mod system_view;
 mod window;
 
 pub(crate) use evaluate::constant;

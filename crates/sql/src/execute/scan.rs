@@ -203,6 +203,9 @@ impl Scan {
         filter: impl Filter,
         mut visit: impl FnMut(&mut Context<'_>, Option<StoredRow<'_>>) -> Result<Flow>,
     ) -> Result<Flow> {
+        if let Some(view) = &self.view {
+            return view.run(self, context, filter, &mut |context| visit(context, None));
+        }
         let partitions = self.partitions(context)?;
         if matches!(self.placement, Placement::PartialGroups) && partitions.len() > 1 {
             let (mut reservation, mut flow) = (Reservation::default(), Flow::Continue);
@@ -255,7 +258,7 @@ impl Scan {
     }
 
     #[inline(always)]
-    fn load_and_filter(
+    pub(super) fn load_and_filter(
         &self,
         context: &mut Context<'_>,
         filter: impl Filter,

@@ -10,7 +10,7 @@ mod summary;
 use crate::{
     Datum,
     expression::{Expr, Slot, Slots},
-    plan::{Access, JoinKind, Load, Node, Path, Placement, Scan},
+    plan::{Access, JoinKind, Load, Node, Path, Placement, Scan, ViewScan},
 };
 use std::{borrow::Cow, ops::RangeInclusive};
 use tollgate_schema::catalog::{Catalog, CompareOp, TableDef, TableKind, TableOrganization};
@@ -133,6 +133,9 @@ impl Optimizer<'_> {
     /// single row by key, or if its index lookup depends on the outer row.
     fn should_materialize(&self, node: &Node, conditions: &[Expr]) -> bool {
         let Node::Scan(scan) = node else { return node.outer(self.parameters).is_empty() };
+        if let Some(ViewScan { key, .. }) = view_access(scan, conditions) {
+            return key.is_none_or(|(_, key)| self.reads_only(&key, &Slots::new()));
+        }
         let (access, _) = self.access(scan, conditions);
         access.path > Path::Group && access.expressions().all(|expr| self.reads_only(expr, &Slots::new()))
     }
@@ -201,9 +204,10 @@ impl Optimizer<'_> {
         node.visit(&mut |node| {
             let Node::Scan(scan) = node else { return };
             size_rank = size_rank.min(match (&scan.placement, &self.catalog.table(scan.table).kind) {
-                (Placement::Replicated, _) => 3,
-                (_, TableKind::View(_)) => 2,
-                (_, TableKind::Table(TableOrganization::Keyed)) => 1,
+                (Placement::Replicated, _) => 4,
+                _ if scan.view.is_some() => 1,
+                (_, TableKind::View(_)) => 3,
+                (_, TableKind::Table(TableOrganization::Keyed)) => 2,
                 _ => 0,
             });
         });
@@ -249,6 +253,10 @@ impl Optimizer<'_> {
 
     /// Attaches `conditions` to a scan and uses them to select its partition and access path.
     pub(crate) fn plan_scan(&self, scan: &mut Scan, conditions: Vec<Expr>) {
+        if let Some(view) = view_access(scan, &conditions) {
+            (scan.view, scan.conditions) = (Some(Box::new(view)), conditions);
+            return;
+        }
         let table = self.catalog.table(scan.table);
         let is_key = |found: &Restriction<'_>| {
             Some(found.column) == table.partition_column && found.op == Some(CompareOp::Equal)
@@ -273,10 +281,32 @@ impl Optimizer<'_> {
 
     /// Returns the best access path and the indexes of the conditions that it fully enforces.
     fn access(&self, scan: &Scan, conditions: &[Expr]) -> (Access, Vec<usize>) {
+        if let Some(ViewScan { key, .. }) = view_access(scan, conditions) {
+            let path = if key.is_some() { Path::PrimaryKey } else { Path::FullScan };
+            return (Access { path, ..Access::FULL_SCAN }, Vec::new());
+        }
         let table = self.catalog.table(scan.table);
         let restrictions = if self.has_indexes { restrictions(scan, conditions) } else { Vec::new() };
         best_access(table, &restrictions, |_| true).unwrap_or((Access::FULL_SCAN, Vec::new()))
     }
+}
+
+/// Returns the value of [`Scan::view`] under `conditions`.
+fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
+    use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
+    let view = scan.view.as_ref()?.view.clone();
+    let (definition, restrictions) = (view.definition(), restrictions(scan, conditions));
+    let name = |found: &Restriction<'_>| definition.columns[found.column].0;
+    let key = restrictions
+        .iter()
+        .find(|found| definition.keys.contains(&name(found)) && matches!(found.op, None | Some(Equal)))
+        .map(|found| (found.column, found.other.clone().into_owned()));
+    let [from, to] = [[Equal, Greater, GreaterOrEqual], [Equal, Less, LessOrEqual]].map(|ops| {
+        let on_time = restrictions.iter().filter(|found| definition.time == Some(name(found)));
+        let bounds = on_time.filter(|found| found.op.is_some_and(|op| ops.contains(&op)));
+        Vec::from_iter(bounds.map(|found| found.other.clone().into_owned()))
+    });
+    Some(ViewScan { view, key, from, to })
 }
 
 /// Returns the value of [`Scan::disk_access`].

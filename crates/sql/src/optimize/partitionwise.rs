@@ -40,6 +40,7 @@ impl Optimizer<'_> {
     /// rejects a plan whose subqueries read partitioned tables.
     fn locality(&self, node: &Node) -> Option<Locality> {
         match node {
+            Node::Scan(scan) if scan.view.is_some() => None,
             Node::Scan(scan) if matches!(scan.placement, Placement::All) && !scan.hides_order => {
                 let column = self.catalog.table(scan.table).partition_column;
                 let key = column.map(|column| scan.first + column);

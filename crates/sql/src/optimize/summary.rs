@@ -75,7 +75,7 @@ impl Optimizer<'_> {
 /// is read.
 fn leading_scan(node: &mut Node) -> Option<&mut Scan> {
     match node {
-        Node::Scan(scan) => Some(scan),
+        Node::Scan(scan) if scan.view.is_none() => Some(scan),
         Node::Filter { input, .. } | Node::Project { input, .. } | Node::Join { left: input, .. } => {
             leading_scan(input)
         }

@@ -6,7 +6,8 @@ use crate::{
     ErrorKind, Script, SqlError,
     error::Result,
     expression::Expr,
-    plan::{Access, JoinKind, Load, Node, Placement, Scan},
+    plan::{Access, JoinKind, Load, Node, Placement, Scan, ViewScan},
+    system_view::SYSTEM_SCHEMA,
 };
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
 use std::sync::Arc;
@@ -247,6 +248,11 @@ impl<'a> Planner<'a> {
             return Ok(relation);
         }
         let schema = schema.map(|schema| schema.value.to_ascii_lowercase());
+        if schema.as_deref() == Some(SYSTEM_SCHEMA)
+            && let Some(relation) = self.system_view(&last.value)
+        {
+            return Ok(relation);
+        }
         let view = catalog
             .query_view(&last.value)
             .filter(|_| schema.as_ref().is_none_or(|schema| schema == "public"));
@@ -276,6 +282,43 @@ impl<'a> Planner<'a> {
         Ok(relation)
     }
 
+    fn system_view(&mut self, name: &str) -> Option<Relation> {
+        let mut views = self.context.system_views.iter();
+        let view = views.find(|view| view.definition().name.eq_ignore_ascii_case(name))?.clone();
+        let (stored, _) = self.scan(self.context.catalog.find(view.definition().table)?);
+        let fields = Vec::from_iter(view.definition().columns.iter().map(|(column, sql_type)| Field {
+            table: self.fold_case(name),
+            ..Field::new(self.fold_case(column), self.slot(), *sql_type)
+        }));
+        let scan = Scan {
+            first: fields[0].slot,
+            columns: fields.iter().map(|field| Load { slot: field.slot, ..stored.columns[0] }).collect(),
+            mask: None,
+            hides_order: view.hides_order(),
+            view: Some(Box::new(ViewScan { view, key: None, from: Vec::new(), to: Vec::new() })),
+            ..stored
+        };
+        Some(Relation { node: Node::Scan(Box::new(scan)), fields })
+    }
+
+    /// Returns the error message for an unknown table, if a system view was probably meant.
+    fn system_view_hint(&self, schema: Option<&ast::Ident>, name: &str) -> Option<String> {
+        let views = self.context.system_views.iter().map(|view| view.definition().name);
+        let is_view = views.clone().any(|view| view.eq_ignore_ascii_case(name));
+        let qualified = format!("{SYSTEM_SCHEMA}.{name}");
+        match schema {
+            None if is_view => Some(format!("table {name} does not exist; did you mean {qualified}?")),
+            Some(schema) if schema.value.eq_ignore_ascii_case(SYSTEM_SCHEMA) => {
+                Some(if is_view || self.context.system_views.is_empty() {
+                    format!("cannot use {qualified} here; system views are only for ad hoc SELECT statements")
+                } else {
+                    format!("table {qualified} does not exist{}", did_you_mean(name, views))
+                })
+            }
+            _ => None,
+        }
+    }
+
     /// Looks up a user table. System tables are not accessible from SQL.
     pub(super) fn find_table(&self, name: &ast::ObjectName) -> Result<TableId> {
         let ((schema, last), catalog) = (split_name(name)?, self.context.catalog);
@@ -284,6 +327,9 @@ impl<'a> Planner<'a> {
             .find(&last.value)
             .filter(|table| is_public && !catalog.table(*table).is_internal())
             .ok_or_else(|| {
+                if let Some(message) = self.system_view_hint(schema, &last.value) {
+                    return SqlError::new(ErrorKind::UnknownTable, message).at(last.span);
+                }
                 let tables = catalog
                     .tables
                     .iter()
@@ -334,6 +380,7 @@ impl<'a> Planner<'a> {
                 ranges,
                 conditions,
                 summary: None,
+                view: None,
                 early,
                 late,
             },

@@ -44,6 +44,8 @@ pub struct PlanContext<'a> {
     pub masks_personal: bool,
     pub conventions: Conventions,
     pub extension: Option<&'a dyn Extension>,
+    /// The system views. A query that reads one can run only on `Partitions::Snapshots`.
+    pub system_views: &'a [std::sync::Arc<dyn crate::system_view::SystemView>],
     /// The types of the leading parameters. `Unknown` leaves a type unspecified.
     pub types: &'a [SqlType],
     /// The values of all parameters, to embed in the plan. If `None`, they are bound at execution.
@@ -60,6 +62,7 @@ impl<'a> PlanContext<'a> {
             masks_personal: false,
             conventions,
             extension: None,
+            system_views: &[],
             types: &[],
             values: None,
         }
