@@ -17,12 +17,39 @@ static OFFSET_MAX_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 /// The offset of the server's [clock guard](crate::clock_guard), or `NO_LIMIT` in programs without a guard.
 static GUARD_OFFSET_US: AtomicI64 = AtomicI64::new(NO_LIMIT);
 
+/// See [`Backdate`].
+static LAG_US: AtomicI64 = AtomicI64::new(0);
+
 /// Returns microseconds since 1970-01-01 UTC. In a server this time does not follow jumps of the system
 /// clock, and in a cluster it does not run ahead of the other nodes.
 pub fn wall_us() -> i64 {
-    match OFFSET_MAX_US.load(Relaxed) {
+    let now_us = match OFFSET_MAX_US.load(Relaxed) {
         NO_LIMIT => node_us(),
         offset_us => node_us().min(stopwatch_us() as i64 + offset_us),
+    };
+    now_us - LAG_US.load(Relaxed)
+}
+
+/// A guard that sets [`wall_us`] back for the whole process, in order to generate a history. The clock keeps
+/// running, and returns to the present when the guard is dropped.
+pub struct Backdate(());
+
+impl Backdate {
+    /// Sets the clock to `time_us`. No server may be running in this process yet.
+    pub fn to(time_us: i64) -> Backdate {
+        LAG_US.store(node_us() - time_us, Relaxed);
+        Backdate(())
+    }
+
+    /// Moves the clock forward to `time_us`, unless it has already passed that time.
+    pub fn advance_to(&self, time_us: i64) {
+        LAG_US.fetch_min((node_us() - time_us).max(0), Relaxed);
+    }
+}
+
+impl Drop for Backdate {
+    fn drop(&mut self) {
+        LAG_US.store(0, Relaxed);
     }
 }
 

@@ -1,7 +1,8 @@
 //! Simulators for the metro and payment demos.
 //!
 //! - [`mod@line`] defines the stations and trains, and `choice` picks stations at random.
-//! - `trains`, [`cards`], [`riders`] and [`payments`] generate events from a given clock and random source.
+//! - `trains`, [`cards`], [`riders`], [`payments`] and `shop` generate events from a given clock and random
+//!   source.
 //! - [`tally`] and [`assessments`] count the results.
 //! - [`drive`] sends the events to a server. It is the only module that performs I/O.
 
@@ -12,5 +13,6 @@ pub mod drive;
 pub mod line;
 pub mod payments;
 pub mod riders;
+pub(crate) mod shop;
 pub mod tally;
 pub(crate) mod trains;

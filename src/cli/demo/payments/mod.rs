@@ -2,6 +2,7 @@
 //! decision statistics. The rule pack is written to disk so that it can be edited and redeployed during the
 //! run.
 
+mod history;
 mod rules;
 mod run;
 mod stats;
@@ -53,6 +54,9 @@ pub(super) struct PaymentsDemo {
     /// Data directory; the rules are written to `payments-pack` next to it
     #[arg(long, value_name = "DIR", default_value = "tollgate-payments", value_parser = options::path())]
     data_dir: PathBuf,
+    /// Days of marketplace history to generate in a new data directory; 0 omits the marketplace
+    #[arg(long, value_name = "N", default_value_t = 30)]
+    history_days: u8,
     #[command(flatten)]
     seconds: Seconds,
     #[command(flatten)]
@@ -65,7 +69,7 @@ pub(super) struct PaymentsDemo {
 const EXAMPLES: &str = "\
 The rules are written to ./payments-pack unless that directory exists. Change a threshold in
 payments-pack/assess.toml and deploy it from a second terminal to see the effect. A new data directory is
-seeded with a month of past payments for backtests and reports.
+seeded with a month of history, including a card-testing attack, a fraud ring, chargebacks and open cases.
 Examples:
   tollgate demo payments
   tollgate rules deploy payments-pack
@@ -84,7 +88,8 @@ impl PaymentsDemo {
     pub(super) fn run(self, registry: Registry) -> Result<ExitCode> {
         start_logging("warn", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
-        let is_new = !self.data_dir.exists();
+        // An empty directory counts as new. `remove_dir` fails for any other.
+        let is_new = !self.data_dir.exists() || fs::remove_dir(&self.data_dir).is_ok();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
         replaced.iter().for_each(|line| eprintln!("{line}"));
         let pack_dir = self.data_dir.parent().unwrap_or(Path::new("")).join(PACK_DIRECTORY);
@@ -97,9 +102,12 @@ impl PaymentsDemo {
             packs: vec![pack_dir.clone()],
             ..Config::default()
         };
+        let registry = Arc::new(with_packs(registry, &config.packs)?);
+        if is_new && self.history_days > 0 {
+            history::generate(&config, registry.clone(), self.history_days, &stop)?;
+        }
         config.security.admits_simulators = true;
-        let registry = with_packs(registry, &config.packs)?;
-        let node = Node::start(config, Arc::new(registry))?;
+        let node = Node::start(config, registry)?;
         announce(&node, &self.data_dir, is_new);
         eprintln!("{}", deploy_instructions(&pack_dir, node.http_address));
         let chargebacks_file = is_new.then(|| pack_dir.with_file_name(CHARGEBACKS));

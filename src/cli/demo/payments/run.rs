@@ -84,6 +84,10 @@ impl Run {
         simulators.spawn("payments over Kafka", drive, move |drive| {
             drive::kafka::payments(drive, &kafka, kafka_rate, generator, &tally)
         })?;
+        if node.router().registry().find("ShopCheckout").is_some() {
+            let http = node.http_address.into();
+            simulators.spawn("marketplace", drive, move |drive| drive::shop::checkouts(drive, &http))?;
+        }
         Ok(simulators)
     }
 

@@ -5,6 +5,7 @@ pub mod kafka;
 pub mod line;
 pub mod payments;
 pub mod riders;
+pub mod shop;
 pub mod trains;
 
 use std::{

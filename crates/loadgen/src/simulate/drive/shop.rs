@@ -1,0 +1,153 @@
+//! Replays the marketplace's history through the HTTP API, including deployments, verdicts and chargebacks.
+
+use super::DriverContext;
+use crate::simulate::shop::{self, Checkout, DAY_US, HOUR_US, Shop};
+use anyhow::{Result, ensure};
+use rand::{Rng, SeedableRng, rngs::SmallRng};
+use serde_json::{Value as Json, json};
+use std::{collections::BTreeMap, time::Duration};
+use tollgate_client::{Credentials, ServerAddress, http::HttpClient};
+use tollgate_sys::clock;
+
+const CHECKOUTS: &str = "shop/checkouts";
+const ANALYSTS: [&str; 3] = ["amara", "jonas", "mei"];
+/// The reviews of this last part of the history remain open.
+const BACKLOG_US: i64 = 60 * HOUR_US;
+
+/// A replacement in the pack's files.
+type Edit = (&'static str, &'static str);
+
+const HIGHER_AMOUNT: Edit = ("cents >= 25000", "cents >= 50000");
+const LOWER_AMOUNT: Edit = ("cents >= 25000", "cents >= 15000");
+const HIGHER_REVIEW_SCORE: Edit = ("from = 40", "from = 55");
+
+/// The note of each rule version, and its differences from the last version.
+const VERSIONS: [(&str, &[Edit]); 3] = [
+    ("Initial rules", &[HIGHER_AMOUNT, HIGHER_REVIEW_SCORE]),
+    ("Lower the large amount to $250", &[HIGHER_REVIEW_SCORE]),
+    ("Review from score 40 to catch account takeovers", &[]),
+];
+
+enum Step {
+    Checkout(Checkout),
+    /// A request to a path under `/api/v1`.
+    Post(&'static str, Json),
+}
+
+/// A replay of the history on a server whose clock the caller controls.
+pub struct Replay<'a> {
+    client: HttpClient,
+    pack: &'a [(&'a str, &'a str)],
+    end_us: i64,
+    /// The remaining steps by time.
+    steps: BTreeMap<i64, Step>,
+    random: SmallRng,
+}
+
+impl<'a> Replay<'a> {
+    /// Plans the `days` before `end_us`. `pack` holds the name and contents of each file of the `shop` pack.
+    pub fn new(http: &ServerAddress, pack: &'a [(&'a str, &'a str)], days: i64, end_us: i64) -> Result<Self> {
+        let client = HttpClient::new(http, &Credentials::default())?;
+        let random = SmallRng::seed_from_u64(0);
+        let mut replay = Replay { client, pack, end_us, steps: BTreeMap::new(), random };
+        let start_us = end_us - days * DAY_US;
+        for ((note, edits), elapsed_percent) in VERSIONS.into_iter().zip([0, 30, 80]) {
+            let files = replay.files(edits);
+            let body = json!({ "files": files, "author": ANALYSTS[0], "note": note, "skip_tests": !edits.is_empty() });
+            replay.schedule(start_us + days * DAY_US / 100 * elapsed_percent, Step::Post("packs/shop", body));
+        }
+        for (list, customers, reason) in [
+            ("lists/blocked_accounts", &shop::BLOCKED[..], "Repeated chargebacks"),
+            ("lists/trusted_accounts", &shop::TRUSTED[..], "Verified business customer"),
+        ] {
+            let entry =
+                |&it| json!({ "entry": shop::account_id(it), "reason": reason, "author": ANALYSTS[1] });
+            let entries: Vec<_> = customers.iter().map(entry).collect();
+            replay.schedule(start_us, Step::Post(list, json!({ "put": entries })));
+        }
+        for (at_us, checkout) in Shop::new(0).history(days, end_us) {
+            replay.schedule(at_us, Step::Checkout(checkout));
+        }
+        Ok(replay)
+    }
+
+    /// Runs the replay. Before each request, `advance` must set the server's clock to the given time, in
+    /// microseconds since the Unix epoch.
+    ///
+    /// # Errors
+    ///
+    /// Stops at the first error of a request or of `advance`.
+    pub fn run(mut self, mut advance: impl FnMut(i64) -> Result<()>) -> Result<()> {
+        while let Some((at_us, step)) = self.steps.pop_first().filter(|(at_us, _)| *at_us < self.end_us) {
+            advance(at_us)?;
+            match step {
+                Step::Checkout(checkout) => self.submit(at_us, &checkout)?,
+                Step::Post(path, body) => drop(request(&self.client, "POST", path, &body)?),
+            }
+        }
+        let (files, base) = (self.files(&[LOWER_AMOUNT]), VERSIONS.len().to_string());
+        let draft = json!({ "files": files, "base": base, "author": ANALYSTS[2] });
+        request(&self.client, "PUT", "packs/shop/drafts/default", &draft).map(drop)
+    }
+
+    /// Sends a checkout, and schedules the verdict or label that follows from its decision.
+    fn submit(&mut self, at_us: i64, checkout: &Checkout) -> Result<()> {
+        let decision = request(&self.client, "POST", CHECKOUTS, &json!(checkout))?;
+        let id = &checkout.checkout_id;
+        let label = |it| Step::Post("packs/shop/policies/checkout/labels", json!({ "labels": [[id, it]] }));
+        let (delay_us, step) = match decision["action"].as_str() {
+            Some("REVIEW") if at_us < self.end_us - BACKLOG_US => {
+                let (verdict, note) = match checkout.is_fraud {
+                    true => ("fraud", "The customer does not recognize this order"),
+                    false => ("genuine", "Customer confirmed it"),
+                };
+                let reviewer = ANALYSTS[self.random.random_range(0..ANALYSTS.len())];
+                let body = json!({ "id": id, "state": "closed", "reviewer": reviewer, "verdict": verdict, "note": note });
+                (HOUR_US..8 * HOUR_US, Step::Post("packs/shop/policies/checkout/reviews", body))
+            }
+            Some("ALLOW") if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")),
+            // Card issuers report stolen cards.
+            Some("DECLINE") if checkout.is_fraud => (HOUR_US / 6..HOUR_US, label("fraud")),
+            _ => return Ok(()),
+        };
+        let due_us = at_us + self.random.random_range(delay_us);
+        self.schedule(due_us, step);
+        Ok(())
+    }
+
+    /// Adds a step after any others that have the same time.
+    fn schedule(&mut self, mut at_us: i64, step: Step) {
+        while self.steps.contains_key(&at_us) {
+            at_us += 1;
+        }
+        self.steps.insert(at_us, step);
+    }
+
+    fn files(&self, edits: &[Edit]) -> Json {
+        let edit =
+            |text: &str| edits.iter().fold(text.to_string(), |text, (old, new)| text.replace(old, new));
+        self.pack.iter().map(|(name, text)| (*name, edit(text))).collect()
+    }
+}
+
+/// Continues the history in real time.
+pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
+    let (client, mut shop) = (HttpClient::new(http, &Credentials::from_env()?)?, Shop::new(clock::entropy()));
+    loop {
+        // The user may have changed the pack's input fields, which must not stop the demo.
+        if let Err(error) = request(&client, "POST", CHECKOUTS, &json!(shop.ordinary())) {
+            tracing::warn!("{error:#}");
+        }
+        let interval = Duration::from_micros(shop.interval_us(clock::wall_us()).unsigned_abs());
+        if !drive.wait_until(clock::now() + interval) {
+            return Ok(());
+        }
+    }
+}
+
+fn request(client: &HttpClient, method: &str, path: &str, body: &Json) -> Result<Json> {
+    let path = format!("/api/v1/{path}");
+    let response = client.request(method, &path, body.to_string().as_bytes())?;
+    ensure!(response.status / 100 == 2, "{method} {path} failed: {}", response.error_message());
+    Ok(serde_json::from_slice(&response.body)?)
+}
