@@ -269,3 +269,173 @@ CREATE TABLE TOLLGATE_MODEL_CHUNKS (
   CONTENT        VARBINARY(1048576)  NOT NULL,
   PRIMARY KEY (SHA256, CHUNK)
 );
+
+-- Undeployed changes to packs. Stored in partition 0.
+CREATE TABLE TOLLGATE_DRAFTS (
+  PACK           VARCHAR(128 BYTES)  NOT NULL,
+  NAME           VARCHAR(128 BYTES)  NOT NULL,
+  UPDATED_AT     TIMESTAMP           NOT NULL,  -- also serves as the revision
+  AUTHOR         VARCHAR(128 BYTES),
+  BASE           BIGINT              NOT NULL,  -- the ruleset that the changes apply to
+  RULESET        BIGINT              NOT NULL,  -- the ruleset that results from them
+  CHANGES        VARCHAR(1048576 BYTES) NOT NULL, -- JSON: the new text by file name, or null if deleted
+  PRIMARY KEY (PACK, NAME)
+) USING TTL 90 DAYS ON COLUMN UPDATED_AT;
+
+-- Cases, which group one customer's reviews in one queue. Each is stored in the partition of its reviews,
+-- and is deleted with the last of them. Ranks ascend in queue order.
+CREATE TABLE TOLLGATE_CASES (
+  ID             VARBINARY(16)       NOT NULL,
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,
+  CUSTOMER       VARCHAR(1024 BYTES) NOT NULL,
+  CURRENCY       VARCHAR(1024 BYTES) NOT NULL,  -- '' unless the currency varies by event
+  ASSIGNEE       VARCHAR(128 BYTES)  NOT NULL,  -- '' if unassigned
+  STATUS         TINYINT             NOT NULL,  -- 0: open, 1: closed
+  IS_FULL        TINYINT             NOT NULL,
+  REVISION       SMALLINT            NOT NULL,  -- number of reviews that have joined
+  OPENED_AT      TIMESTAMP           NOT NULL,
+  CLOSED_AT      TIMESTAMP,
+  AMOUNT_RANK    BIGINT              NOT NULL,
+  SCORE_RANK     BIGINT              NOT NULL,
+  RECENCY_RANK   BIGINT              NOT NULL,
+  VERDICT        VARCHAR(1024 BYTES),           -- '' if the verdicts differ
+  RULE_NAMES     VARCHAR(1024 BYTES) NOT NULL,  -- one per line
+  MEMBERS        VARBINARY(65536)    NOT NULL,
+  PRIMARY KEY (ID)
+) TIERED;
+CREATE INDEX TOLLGATE_CASES_OF_CUSTOMER ON TOLLGATE_CASES (POLICY, CUSTOMER, STATUS, IS_FULL, CURRENCY, ID);
+CREATE INDEX TOLLGATE_CASES_BY_AMOUNT
+  ON TOLLGATE_CASES (POLICY, STATUS, ASSIGNEE, AMOUNT_RANK, OPENED_AT, ID);
+CREATE INDEX TOLLGATE_CASES_BY_SCORE ON TOLLGATE_CASES (POLICY, STATUS, ASSIGNEE, SCORE_RANK, OPENED_AT, ID);
+CREATE INDEX TOLLGATE_CASES_BY_RECENCY
+  ON TOLLGATE_CASES (POLICY, STATUS, ASSIGNEE, RECENCY_RANK, OPENED_AT, ID);
+CREATE INDEX TOLLGATE_CASES_BY_AGE ON TOLLGATE_CASES (POLICY, STATUS, ASSIGNEE, OPENED_AT, ID);
+
+-- The case of each review. A row is deleted with its review.
+CREATE TABLE TOLLGATE_CASE_REVIEWS (
+  ID             VARBINARY(16)       NOT NULL,
+  CASE_ID        VARBINARY(16)       NOT NULL,
+  PRIMARY KEY (ID)
+) TIERED;
+
+-- The number of cases in this partition. A row is deleted when it reaches zero.
+CREATE TABLE TOLLGATE_CASE_COUNTS (
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,
+  STATUS         TINYINT             NOT NULL,
+  ASSIGNEE       VARCHAR(128 BYTES)  NOT NULL,
+  CASES          BIGINT              NOT NULL,
+  PRIMARY KEY (POLICY, STATUS, ASSIGNEE)
+);
+
+-- Comments and activity. Those of a case are stored and deleted with it. Those of an entity are stored in
+-- partition 0.
+CREATE TABLE TOLLGATE_COMMENTS (
+  SUBJECT        VARCHAR(2048 BYTES) NOT NULL,  -- case/ID or entity/TYPE/KEY
+  SERIAL         BIGINT              NOT NULL,
+  PACK           VARCHAR(128 BYTES)  NOT NULL,
+  AT             TIMESTAMP           NOT NULL,
+  KIND           TINYINT             NOT NULL,
+  AUTHOR         VARCHAR(128 BYTES)  NOT NULL,
+  IS_PUBLIC      TINYINT             NOT NULL,  -- 1 if the text cannot quote masked values
+  BODY           VARCHAR(4096 BYTES) NOT NULL,
+  EXPIRES        TIMESTAMP           NOT NULL,
+  PRIMARY KEY (SUBJECT, SERIAL)
+) TIERED USING TTL 1 SECONDS ON COLUMN EXPIRES;
+CREATE INDEX TOLLGATE_COMMENTS_IN_ORDER ON TOLLGATE_COMMENTS (SUBJECT, SERIAL);
+
+-- The progress of the decision indexer in this partition. It has one row, and all times are decision times.
+CREATE TABLE TOLLGATE_INDEXER (
+  ID             INTEGER             NOT NULL,
+  STARTED_US     BIGINT              NOT NULL,  -- label changes are tracked from this time on
+  WATERMARK_US   BIGINT              NOT NULL,  -- earlier decisions are counted and indexed
+  STALE_FROM_US  BIGINT              NOT NULL,  -- the range that must be indexed again
+  STALE_TO_US    BIGINT              NOT NULL,
+  PRIMARY KEY (ID)
+);
+
+-- Decisions whose label has changed since the indexer last ran.
+CREATE TABLE TOLLGATE_RELABELED (
+  ID             VARBINARY(16)       NOT NULL,
+  AT             TIMESTAMP           NOT NULL,  -- the decision time
+  WAS_FRAUD      TINYINT,                       -- NULL if the decision had no label
+  PRIMARY KEY (ID, AT)
+);
+CREATE INDEX TOLLGATE_RELABELED_IN_ORDER ON TOLLGATE_RELABELED (AT);
+
+-- The search index. Each row summarizes this partition's decisions in a time range.
+CREATE TABLE TOLLGATE_SEARCH_BLOCKS (
+  HEIGHT         BIGINT              NOT NULL,  -- 0 for the smallest blocks
+  FROM_US        BIGINT              NOT NULL,
+  TO_US          BIGINT              NOT NULL,  -- exclusive
+  DECISIONS      BIGINT              NOT NULL,
+  EXPIRES        TIMESTAMP           NOT NULL,
+  TERMS          VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (HEIGHT, FROM_US)
+) TIERED USING TTL 1 SECONDS ON COLUMN EXPIRES;
+CREATE INDEX TOLLGATE_SEARCH_BLOCKS_IN_ORDER ON TOLLGATE_SEARCH_BLOCKS (HEIGHT, FROM_US);
+
+-- Decision totals per minute, hour and UTC day. The rows of all parts and partitions add up.
+CREATE TABLE TOLLGATE_TOTALS (
+  WIDTH_US       BIGINT              NOT NULL,
+  AT             TIMESTAMP           NOT NULL,  -- the start of the period
+  POLICY         VARCHAR(512 BYTES)  NOT NULL,  -- pack.name
+  PART           INTEGER             NOT NULL,  -- above 0 only if the cells outgrow one row
+  CELLS          VARBINARY(1048576)  NOT NULL,
+  PRIMARY KEY (WIDTH_US, AT, POLICY, PART)
+) TIERED USING TTL 402 DAYS ON COLUMN AT;
+CREATE INDEX TOLLGATE_TOTALS_IN_ORDER ON TOLLGATE_TOTALS (WIDTH_US, AT);
+
+-- One row for each closed review, in the partition of its decision. Clients can read this stream.
+CREATE STREAM TOLLGATE_VERDICTS (
+  MESSAGE_ID     VARCHAR(64 BYTES)   NOT NULL,
+  DECISION_ID    VARCHAR(32 BYTES),
+  EVENT_ID       VARCHAR(1024 BYTES),
+  PACK           VARCHAR(1024 BYTES) NOT NULL,
+  POLICY         VARCHAR(1024 BYTES) NOT NULL,
+  ENTITY         VARCHAR(1024 BYTES),
+  ENTITY_KEY     VARCHAR(1024 BYTES),
+  ACTION         VARCHAR(1024 BYTES),
+  VERDICT        VARCHAR(1024 BYTES) NOT NULL,
+  IS_FRAUD       BOOLEAN             NOT NULL,
+  REVIEWER       VARCHAR(1024 BYTES),
+  CASE_ID        VARCHAR(1024 BYTES)
+);
+
+-- One row for each finding, in the partition of its entity. Clients can read this stream. The columns up to
+-- ACTION are those of TOLLGATE_VERDICTS.
+CREATE STREAM TOLLGATE_FINDINGS (
+  MESSAGE_ID     VARCHAR(64 BYTES)   NOT NULL,
+  DECISION_ID    VARCHAR(32 BYTES),
+  EVENT_ID       VARCHAR(1024 BYTES),
+  PACK           VARCHAR(1024 BYTES) NOT NULL,
+  POLICY         VARCHAR(1024 BYTES) NOT NULL,
+  ENTITY         VARCHAR(1024 BYTES),
+  ENTITY_KEY     VARCHAR(1024 BYTES),
+  ACTION         VARCHAR(1024 BYTES),
+  KIND           VARCHAR(16 BYTES)   NOT NULL,
+  SEVERITY       VARCHAR(1024 BYTES),
+  RULES          VARCHAR(1048576 BYTES) NOT NULL, -- separated by commas
+  REASONS        VARCHAR(1024 BYTES) NOT NULL
+);
+
+-- Webhook endpoints with their signing secrets. Stored in partition 0. Their stream positions are in
+-- TOLLGATE_EXPORTS.
+CREATE TABLE TOLLGATE_WEBHOOKS (
+  NAME           VARCHAR(64 BYTES)   NOT NULL,
+  WEBHOOK        VARCHAR(65536 BYTES) NOT NULL, -- JSON
+  PRIMARY KEY (NAME)
+);
+
+-- Webhook messages that were attempted but not delivered. Stored in partition 0.
+CREATE TABLE TOLLGATE_DELIVERIES (
+  WEBHOOK        VARCHAR(64 BYTES)   NOT NULL,
+  MESSAGE_ID     VARCHAR(64 BYTES)   NOT NULL,
+  STATE          TINYINT             NOT NULL,
+  DUE            TIMESTAMP           NOT NULL,  -- the next attempt, or the last one if retries have ended
+  FIRST_ATTEMPT  TIMESTAMP           NOT NULL,
+  ATTEMPTS       INTEGER             NOT NULL,
+  LAST_ERROR     VARCHAR(1024 BYTES) NOT NULL,
+  PAYLOAD        VARCHAR(1048576 BYTES) NOT NULL,
+  PRIMARY KEY (WEBHOOK, MESSAGE_ID)
+);
+CREATE INDEX TOLLGATE_DELIVERIES_IN_ORDER ON TOLLGATE_DELIVERIES (WEBHOOK, STATE, DUE);

@@ -19,6 +19,11 @@ pub type TableId = u16;
 /// The name prefix of system tables.
 pub const INTERNAL_PREFIX: &str = "TOLLGATE_";
 
+/// The built-in stream of review verdicts.
+pub const VERDICTS_STREAM: &str = "TOLLGATE_VERDICTS";
+/// The built-in stream of findings.
+pub const FINDINGS_STREAM: &str = "TOLLGATE_FINDINGS";
+
 /// The name prefix of the placeholders that replace dropped tables.
 const DROPPED_PREFIX: &str = "TOLLGATE_DROPPED_";
 
@@ -512,9 +517,19 @@ impl TableDef {
         matches!(self.kind, TableKind::Stream { .. })
     }
 
-    /// Returns whether this is a user-defined stream, as opposed to the audit log.
+    /// Returns whether this is a user-defined stream, as opposed to a built-in one.
     pub fn is_user_stream(&self) -> bool {
         self.is_stream() && !self.is_internal()
+    }
+
+    /// Returns whether this is the built-in stream of verdicts or of findings.
+    pub fn is_notification_stream(&self) -> bool {
+        [VERDICTS_STREAM, FINDINGS_STREAM].contains(&self.name.as_str())
+    }
+
+    /// Returns whether clients can read this stream by name, which excludes the audit log.
+    pub fn is_readable_stream(&self) -> bool {
+        self.is_user_stream() || self.is_notification_stream()
     }
 
     pub fn is_view(&self) -> bool {

@@ -11,6 +11,10 @@ use crate::{
 /// The replacement for a masked string of any length.
 pub const STARS: &str = "****";
 
+/// The columns of the built-in streams that can hold values from any table. All packs share these streams, so
+/// the columns are personal if any table has a personal column.
+const NOTIFICATION_COLUMNS: [&str; 3] = ["ENTITY_KEY", "SEVERITY", "REASONS"];
+
 /// Masks a string. A card number (13 to 19 digits) keeps its last four digits, as PCI DSS 4.0 requirement
 /// 3.4.1 permits.
 pub fn text(personal: &str) -> String {
@@ -29,7 +33,11 @@ impl Mask {
     /// columns from its source.
     pub fn of(catalog: &Catalog, table: TableId) -> Option<Mask> {
         let table = catalog.table(table);
-        let mut table = (table.has_personal() || table.is_view()).then(|| table.clone())?;
+        let has_copies = table.is_notification_stream() && catalog.tables.iter().any(TableDef::has_personal);
+        let mut table = (table.has_personal() || table.is_view() || has_copies).then(|| table.clone())?;
+        for column in table.columns.iter_mut().filter(|_| has_copies) {
+            column.personal = NOTIFICATION_COLUMNS.contains(&column.name.as_str());
+        }
         if let TableKind::View(view) = &table.kind {
             let source = catalog.table(view.source);
             // A computed value may depend on any source column.

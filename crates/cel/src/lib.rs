@@ -19,6 +19,7 @@ mod check;
 mod code;
 mod column_sums;
 mod compiler;
+mod completion;
 pub mod csv_file;
 mod durations;
 mod error;
@@ -60,6 +61,7 @@ mod tests;
 
 pub use calendar::Zone;
 pub use compiler::{Compiler, ExpressionId};
+pub use completion::function_examples;
 pub use durations::parse as span_us;
 pub use error::{ExpressionError, INVALID_DEFINITION};
 pub use formula::{Formula, NoData};

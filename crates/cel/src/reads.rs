@@ -110,6 +110,33 @@ impl Program {
         reads
     }
 
+    /// Returns the pairs of list and event field for which membership alone makes a condition true.
+    pub fn sufficient_lists(&self, condition: ExpressionId) -> Vec<(usize, usize)> {
+        self.sufficient_lists_of(self.condition(condition))
+    }
+
+    fn sufficient_lists_of(&self, node: NodeId) -> Vec<(usize, usize)> {
+        let code = self.code();
+        let field = |node| match code.node(node) {
+            Node::Variable(field) => Some(usize::from(*field)),
+            _ => None,
+        };
+        match *code.node(node) {
+            Node::Observed(query) => self.sufficient_lists_of(code.queries[usize::from(query)]),
+            Node::Listed { list, value } => Vec::from_iter(field(value).map(|field| (list.into(), field))),
+            Node::Or(left, right) => [left, right].map(|side| self.sufficient_lists_of(side)).concat(),
+            // `given(field)` holds for every listed value.
+            Node::And(left, right) => match (code.node(left), code.node(right), left, right) {
+                (Node::Given(given), _, _, test) | (_, Node::Given(given), test, _) => {
+                    let lists = self.sufficient_lists_of(test).into_iter();
+                    lists.filter(|(_, listed)| field(*given) == Some(*listed)).collect()
+                }
+                _ => Vec::new(),
+            },
+            _ => Vec::new(),
+        }
+    }
+
     /// Returns whether an expression has the same value regardless of the stored data.
     pub fn reads_only_event(&self, id: ExpressionId) -> bool {
         let code = self.code();

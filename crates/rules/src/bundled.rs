@@ -21,5 +21,8 @@ pub const PAYMENTS: PackFiles = files_of![
     "transactions.toml"
 ];
 
+/// The pack for the marketplace whose history the payments demo generates.
+pub const SHOP: PackFiles = files_of!["shop", "checkout.test.toml", "checkout.toml", "schema.sql"];
+
 /// The pack that detects fraudulent taps at transit gates.
 pub const TRANSIT: PackFiles = files_of!["transit", "entry.toml"];

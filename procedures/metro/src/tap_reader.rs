@@ -32,6 +32,11 @@ fn find<'a>(store: &'a Store, table: &str, key: i64) -> Option<RowRef<'a>> {
     Some(store.row(table, store.find_int(table, key)?))
 }
 
+/// Formats cents as `$D.CC`.
+fn dollars(cents: i32) -> String {
+    format!("{}${}", if cents < 0 { "-" } else { "" }, money(cents).trim_start_matches('-'))
+}
+
 impl EventReader for TapReader {
     fn table(&self) -> &'static str {
         "card_events"
@@ -49,9 +54,7 @@ impl EventReader for TapReader {
 
     fn record(&self, store: &Store, event: RowRef<'_>) -> EventRecord {
         let tap = CardEventsRef::from(event);
-        let station = find(store, "stations", tap.station_id().into()).map(StationsRef::from);
-        let station = station.and_then(|station| station.name().map(str::to_string));
-        let station = station.unwrap_or_else(|| format!("station {}", tap.station_id()));
+        let station = self.source_name(store, &Value::SmallInt(tap.station_id()));
         let activity = match tap.activity_code() {
             ENTRY => "entry",
             EXIT => "exit",
@@ -69,7 +72,7 @@ impl EventReader for TapReader {
         };
         EventRecord {
             summary: format!("{activity} at {station}"),
-            values: json!({ "station": station, "what": activity, "charged": money(tap.amount()) }),
+            values: json!({ "station": station, "what": activity, "charged": dollars(tap.amount()) }),
             passed: CHECKS[..passed].iter().map(|(_, passed, _)| passed.to_string()).collect(),
             failed_check: refusal.map(str::to_string),
         }
@@ -78,7 +81,9 @@ impl EventReader for TapReader {
     fn description(&self, store: &Store, key: &Value) -> Option<String> {
         let card = CardsRef::from(find(store, "cards", key.as_integer()?)?);
         let kind = match card.expires().map(date_of) {
-            _ if card.card_type() == PAY_PER_RIDE => format!("pay per ride, {} left", money(card.balance())),
+            _ if card.card_type() == PAY_PER_RIDE => {
+                format!("pay per ride, {} left", dollars(card.balance()))
+            }
             Some(end) => format!("unlimited until {}-{:02}-{:02}", end.year, end.month, end.day),
             None => "unlimited, not activated".to_string(),
         };
@@ -102,5 +107,19 @@ impl EventReader for TapReader {
         let stations = store.catalog().find("stations").into_iter().flat_map(|table| store.scan(table));
         let ids = stations.map(|station| Value::SmallInt(StationsRef::from(station.row()).station_id()));
         ("card_events_by_station", ids.collect())
+    }
+
+    fn source_name(&self, store: &Store, source: &Value) -> String {
+        let station = source.as_integer().and_then(|id| find(store, "stations", id)).map(StationsRef::from);
+        let name = station.and_then(|station| station.name().map(str::to_string));
+        name.unwrap_or_else(|| format!("station {source}"))
+    }
+
+    fn nouns(&self) -> (&'static str, &'static str) {
+        ("tap", "station")
+    }
+
+    fn currency(&self) -> Option<&'static str> {
+        Some("USD")
     }
 }

@@ -119,6 +119,16 @@ pub fn position(store: &Store, export: &str, stream: &str) -> Option<u64> {
     u64::try_from(row.next_offset()).ok()
 }
 
+/// The prefix of the names under which webhooks store their positions. No export can have such a name.
+pub const WEBHOOK_PREFIX: &str = "webhook:";
+
+/// Returns the position of the webhook that is furthest behind in this partition of a stream, if any.
+pub fn slowest_webhook(store: &Store, stream: &str) -> Option<u64> {
+    let rows = ReadTables::new(store, &FIRST_TABLES).tollgate_exports().scan();
+    let rows = rows.filter(|row| row.stream() == stream && row.name().starts_with(WEBHOOK_PREFIX));
+    rows.filter_map(|row| u64::try_from(row.next_offset()).ok()).min()
+}
+
 fn list(tx: &mut Tx<'_>, _: ExportList) -> Result<Vec<ExportPosition>, Abort> {
     let positions = tx.read().tollgate_exports().scan().map(|row| ExportPosition {
         export: row.name().to_string(),

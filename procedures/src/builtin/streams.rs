@@ -170,7 +170,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let invalid = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason.to_string()));
     let store = tx.store();
     let catalog = store.catalog();
-    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_user_stream());
+    let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_readable_stream());
     let stream = stream.ok_or_else(|| invalid("stream", 0, &format!("unknown stream {name}")))?;
     let offset = u64::try_from(offset).map_err(|_| invalid("offset", 1, "must not be negative"))?;
     let limit = usize::try_from(limit).map_err(|_| invalid("limit", 2, "must not be negative"))?;
@@ -229,7 +229,7 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
     }
     let store: &Store = tx.store();
     results.table(&bounds_header(&[("STREAM", VARCHAR_DEFAULT)]), |table| {
-        for (def, id) in store.catalog().tables.iter().zip(0..).filter(|(def, _)| def.is_user_stream()) {
+        for (def, id) in listed(store) {
             let (first, next) = store.stream_bounds(id);
             table.row(|row| {
                 row.put_str(&def.name);
@@ -238,6 +238,13 @@ fn stream_bounds(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) 
         }
     });
     Ok(())
+}
+
+/// Returns the user-defined streams, and the built-in ones to which this partition has ever written.
+pub fn listed(store: &Store) -> impl Iterator<Item = (&TableDef, TableId)> {
+    store.catalog().tables.iter().zip(0..).filter(|(def, id)| {
+        def.is_user_stream() || def.is_notification_stream() && store.stream_bounds(*id).1 > 0
+    })
 }
 
 fn bounds_header(before: &[(&'static str, Type)]) -> TableHeader {

@@ -135,7 +135,8 @@ pub fn change_warnings(before: &Catalog, after: &Catalog) -> impl Iterator<Item 
 fn ineffective_tiering(catalog: &Catalog) -> impl Iterator<Item = String> {
     let is_history =
         |table: &TableDef| matches!(table.kind, TableKind::Table(TableOrganization::History { .. }));
-    catalog.tables.iter().filter(move |table| table.tiered && !is_history(table)).map(|table| {
+    let declared = catalog.tables.iter().filter(|table| table.tiered && !table.is_internal());
+    declared.filter(move |table| !is_history(table)).map(|table| {
         format!(
             "{} is declared TIERED but stays in memory: it must have no primary key, and an index that \
              starts with its partitioning column and a TIMESTAMP column",

@@ -35,6 +35,8 @@ impl PolicyCompiler<'_> {
         for (action, meaning) in &self.definition.actions.0 {
             let outcome = OUTCOMES.into_iter().find(|(name, _)| name == meaning.get_ref());
             let known = actions.iter_mut().find(|(known, _)| known == action);
+            let mut declared = self.definition.rules.iter().filter(|rule| rule.after.is_none());
+            let is_disabled = known.is_none() && declared.any(|rule| rule.action.as_ref() == Some(action));
             match (outcome, known) {
                 (Some((_, outcome)), Some(known)) => known.1 = outcome,
                 (None, _) => {
@@ -44,7 +46,7 @@ impl PolicyCompiler<'_> {
                     );
                     self.diagnostics.error(meaning.span().start, message);
                 }
-                (_, None) if !self.is_synchronous() => {}
+                (_, None) if is_disabled || !self.is_synchronous() => {}
                 (_, None) => {
                     let message = format!("action {action} is not used by any rule or level");
                     self.diagnostics.error(meaning.span().start, message);

@@ -94,6 +94,11 @@ pub(crate) struct EventDefinition {
     pub(crate) fraud: Option<Vec<String>>,
     /// The amount column that reports sum.
     pub(crate) money: Option<Spanned<String>>,
+    /// The ISO 4217 code of all amounts.
+    pub(crate) currency: Option<Spanned<String>>,
+    /// The column that holds each event's ISO 4217 code.
+    pub(crate) currency_column: Option<Spanned<String>>,
+    pub(crate) minor_units: Option<Spanned<bool>>,
     /// Whether to raise an alert for each decision that a late event would have changed.
     pub(crate) alert_if_late: Option<Spanned<bool>>,
     /// The columns that store decision fields and the values of expressions.
@@ -102,6 +107,11 @@ pub(crate) struct EventDefinition {
 }
 
 impl PolicyDefinition {
+    /// Returns the rules that are compiled, which excludes those with `enabled = false`.
+    pub(crate) fn enabled_rules(&self) -> impl Iterator<Item = &RuleDefinition> {
+        self.rules.iter().filter(|rule| rule.enabled != Some(false))
+    }
+
     /// Returns the entries of `[http.body]`, followed by those of `record` in `[kafka]`.
     pub(crate) fn mappings(&self) -> impl Iterator<Item = &(String, Spanned<Shorthand<InputDefinition>>)> {
         let body = self.http.as_ref().and_then(|http| http.body.as_ref());
@@ -245,6 +255,7 @@ pub(crate) struct TableDefinition {
 pub(crate) struct RuleDefinition {
     pub(crate) name: Spanned<String>,
     pub(crate) when: Spanned<String>,
+    enabled: Option<bool>,
     pub(crate) group: Option<String>,
     #[serde(default)]
     pub(crate) points: i64,

@@ -28,6 +28,12 @@ pub struct Diagnostic {
 }
 
 impl Diagnostic {
+    /// Returns the `CREATE INDEX` statement that resolves this error, if it reports a missing index.
+    pub fn missing_index(&self) -> Option<&str> {
+        let (_, rest) = self.message.split_once(" would require a full scan of ")?;
+        Some(rest.split_once("; add ")?.1)
+    }
+
     /// Creates an error at a one-based line and column.
     pub fn error_at(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
         let (line, column) = (line as usize, column as usize);

@@ -96,6 +96,7 @@ impl PolicyCompiler<'_> {
         }
         event.table.unknown_fields = definition.unknown_fields;
         self.tokens(&mut event.table);
+        self.currency(definition, table, &mut event);
         self.computed_inputs(definition, table, &mut event.table)?;
         event.table.column_sources = self.column_sources(table, &event, &output, at, |column| {
             column == time || event.table.label == Some(column)

@@ -7,6 +7,7 @@ pub(crate) mod compiled_catalog;
 mod computed_inputs;
 mod context;
 pub mod costs;
+mod currency;
 pub(crate) mod decision_table;
 pub(crate) mod definition;
 pub(crate) mod diagnostic;
@@ -313,6 +314,7 @@ impl PolicyCompiler<'_> {
             stats: PolicyStats {
                 counters: DecisionCounters::new(rules.len()),
                 declines: rules.iter().map(|_| Declines::default()).collect(),
+                revisions: 0.into(),
             },
             logic: RuleLogic {
                 lets: self.definitions(),

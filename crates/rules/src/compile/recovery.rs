@@ -198,7 +198,7 @@ pub fn errors_without_schema(pack: &PackDef) -> Vec<Diagnostic> {
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
         let Some(policy) = parse::<PolicyDefinition>(file, text, &mut found).value else { continue };
         let named = policy.lets.0.iter().chain(&policy.features.0).map(|(_, text)| text);
-        for expression in named.chain(policy.rules.iter().map(|rule| &rule.when)) {
+        for expression in named.chain(policy.enabled_rules().map(|rule| &rule.when)) {
             if let Err(error) = Compiler::check_syntax(expression.get_ref()) {
                 Diagnostics::new(file, text, &mut found).error_in_text(
                     expression.span(),

@@ -113,8 +113,8 @@ impl PolicyCompiler<'_> {
         } else if !self.is_synchronous() && (rule.points != 0 || overrides) {
             "is delayed or scheduled, so it cannot have points or precedence; use `give` to add penalty \
              points"
-        } else if !self.is_synchronous() && !writes && policy.alerts.is_none() {
-            "has no effect; add [alerts] to the policy, or `give`, `tag`, `list` or `set` to the rule"
+        } else if policy.every.is_some() && !writes && policy.alerts.is_none() {
+            "has no effect; add `give`, `tag`, `list` or `set` to the rule"
         } else if self.is_synchronous()
             && rule.action.is_none()
             && (overrides || !writes && rule.points == 0 && policy.score.is_none())

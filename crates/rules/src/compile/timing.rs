@@ -40,7 +40,7 @@ impl<'a> PolicyCompiler<'a> {
     pub(super) fn compile_with_follow_ups(mut self, ruleset: Ruleset) -> Option<Policy> {
         let mut policy = self.compile(ruleset);
         let mut delays = BTreeSet::new();
-        for rule in &self.definition.rules {
+        for rule in self.definition.enabled_rules() {
             let Some(after) = &rule.after else { continue };
             let (name, event) = (rule.name.get_ref(), policy.as_ref().map(|policy| &policy.event));
             let period_us = event.and_then(|event| event.ttl.as_ref()).map(|ttl| ttl.period_us);
@@ -82,7 +82,7 @@ impl<'a> PolicyCompiler<'a> {
     /// Returns the rules for the delay being compiled.
     pub(super) fn current_rules(&self) -> impl Iterator<Item = &'a RuleDefinition> + use<'a> {
         let delay_us = self.delay_us;
-        self.definition.rules.iter().filter(move |rule| delay_of(rule) == delay_us)
+        self.definition.enabled_rules().filter(move |rule| delay_of(rule) == delay_us)
     }
 
     /// Returns the `[let]` definitions or models to compile. Each one is evaluated for every event, so in a
@@ -249,12 +249,8 @@ impl<'a> PolicyCompiler<'a> {
         }
         let kind = &self.context.catalog.table(event.table.table).kind;
         let is_history = matches!(kind, TableKind::Table(TableOrganization::History { .. }));
-        if !is_history
-            || event.table.id.is_none()
-            || self.definition.alerts.is_none()
-            || self.definition.entities.0.is_empty()
-        {
-            let message = "alert_if_late requires [alerts], an `id`, and a history table (no primary key, indexed by \
+        if !is_history || event.table.id.is_none() || self.definition.entities.0.is_empty() {
+            let message = "alert_if_late requires an `id` and a history table (no primary key, indexed by \
                  the first entity and the time)";
             self.report_absence(setting.span().start, message);
         }

@@ -1,6 +1,7 @@
 //! The deployment history of a pack: deployments, rollbacks, proposals, shadows and demotions. Rollbacks and
 //! two-person approval are based on it.
 
+use super::versions::{self, Versions};
 use crate::{
     TEST_SUFFIX, is_attachment,
     model::{Guard, Ruleset, SystemTables, clip, iso},
@@ -148,6 +149,8 @@ pub struct DeploymentEntry {
     pub kind: &'static str,
     /// The pack version.
     pub ruleset: String,
+    /// The version number, or null if the ruleset has never been active.
+    pub version: Option<u32>,
     /// The full hash of the files, for a proposal.
     pub sha256: Option<String>,
     pub author: Option<String>,
@@ -221,11 +224,12 @@ impl Deployment {
     }
 
     /// Returns the entry as the HTTP API shows it.
-    pub fn describe(&self) -> DeploymentEntry {
+    pub fn describe(&self, versions: &Versions) -> DeploymentEntry {
         DeploymentEntry {
             at: iso(self.at_us),
             kind: self.kind.name(),
             ruleset: Ruleset(self.ruleset).to_string(),
+            version: versions.number(Ruleset(self.ruleset)),
             sha256: self.endorsement().map(|endorsement| endorsement.sha256),
             author: self.author.clone(),
             note: self.note.clone(),
@@ -331,8 +335,8 @@ impl StoredRuleset {
     }
 }
 
-pub(crate) fn procedures() -> [Procedure; 2] {
-    [Procedure::system(read).read_only(), Procedure::system(propose)]
+pub(crate) fn procedures() -> [Procedure; 3] {
+    [Procedure::system(read).read_only(), Procedure::system(propose), versions::procedure()]
 }
 
 fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
@@ -343,9 +347,14 @@ fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
 
 /// Returns a pack's history rows, oldest first, or nothing if the table does not exist yet. `store` must be
 /// partition 0.
-fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
+pub(super) fn rows<'s>(store: &'s Store, pack: &str) -> Vec<TollgateDeploymentsRef<'s>> {
     let Some(table) = store.catalog().find("TOLLGATE_DEPLOYMENTS") else { return Vec::new() };
     IndexKey::of(pack).rows(store, table, 0, 0).map(TollgateDeploymentsRef::from).collect()
+}
+
+/// Returns whether a row records a deployment or rollback.
+pub(super) fn is_activation(row: &TollgateDeploymentsRef<'_>) -> bool {
+    matches!(DeploymentKind::of(row), Some(DeploymentKind::Deployment | DeploymentKind::Rollback))
 }
 
 fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Vec<Deployment>, Abort> {

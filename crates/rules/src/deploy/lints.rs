@@ -111,7 +111,7 @@ fn rule_locations<'a>(
         let rows = decision_table::rules(table, text, |_| true).expect("the pack was compiled");
         rows.into_iter().map(move |row| (file, text, row.at))
     });
-    let rules = definition.rules.iter().filter(|rule| rule.after.is_none());
+    let rules = definition.enabled_rules().filter(|rule| rule.after.is_none());
     let rules = rules.map(|rule| (file, text, rule.name.span().start));
     rows.chain(rules).collect()
 }
@@ -279,7 +279,7 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
         );
         found.push((label.span().start, message));
     }
-    for (name, points) in definition.rules.iter().flat_map(|rule| &rule.give.0) {
+    for (name, points) in definition.enabled_rules().flat_map(|rule| &rule.give.0) {
         let mut ledgers = policy.sources.entities.iter().flat_map(|entity| &entity.ledgers);
         let ledger = ledgers.find(|ledger| ledger.name == *name);
         let cap = ledger

@@ -6,3 +6,4 @@ pub mod deployments;
 pub mod diff;
 pub mod lints;
 pub mod path_conflicts;
+pub mod versions;

@@ -69,6 +69,19 @@ pub struct PolicyStats {
     pub counters: DecisionCounters,
     /// One entry per rule. Only guarded rules are counted.
     pub(crate) declines: Vec<Declines>,
+    pub(crate) revisions: AtomicU64,
+}
+
+impl PolicyStats {
+    /// Records a label change or an imported event, which wakes the decision indexer.
+    pub fn record_revision(&self) {
+        self.revisions.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of label changes and imported events.
+    pub fn revisions(&self) -> u64 {
+        load(&self.revisions)
+    }
 }
 
 /// The number of most-declined customers whose declines a guard ignores. If they counted, an attacker could

@@ -2,6 +2,7 @@
 
 use super::{
     computed_inputs::ComputedInputs,
+    currency::Currency,
     event_time::{TimeBounds, TimeMode},
     ids::{DecisionId, decision_id},
     input::{InputBounds, UnknownFields},
@@ -55,6 +56,9 @@ pub struct EventTable {
     pub(crate) boolean_fraud: Option<bool>,
     /// The index of the amount that reports sum.
     pub money: Option<usize>,
+    pub currency: Option<Currency>,
+    /// Whether amounts are in the currency's minor unit, such as cents.
+    pub has_minor_units: bool,
     /// The table's column names, parallel to `column_sources`.
     pub column_names: Vec<String>,
     pub column_sources: Vec<ColumnSource>,

@@ -81,4 +81,4 @@ impl TimeBounds {
 }
 
 /// The expiry time (9999-01-01) of decisions whose event rows never expire.
-pub(crate) const NEVER_US: i64 = 253_370_764_800_000_000;
+pub const NEVER_US: i64 = 253_370_764_800_000_000;

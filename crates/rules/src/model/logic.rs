@@ -26,7 +26,7 @@ pub struct RuleLogic {
     /// `None` for delayed and scheduled rules, which decide nothing.
     pub(crate) past_scan_limit: Option<ScanLimitAction>,
     /// The outcome of each action.
-    pub(crate) actions: Vec<(String, Outcome)>,
+    pub actions: Vec<(String, Outcome)>,
     /// The names and source texts of `[let]` definitions, features and models.
     pub lets: Vec<(String, String)>,
     /// The side effects when no rule matches.

@@ -75,7 +75,7 @@ impl Matching {
 
     /// Returns whether `contains` is true for any entry that would match `value`.
     #[inline]
-    pub(crate) fn any_entry(self, value: &str, mut contains: impl FnMut(&str) -> bool) -> bool {
+    pub fn any_entry(self, value: &str, mut contains: impl FnMut(&str) -> bool) -> bool {
         match self {
             Matching::Exact => value != LIST_MARKER && contains(value),
             Matching::Prefix => {

@@ -4,6 +4,7 @@
 
 mod computed_inputs;
 mod counters;
+mod currency;
 mod dialect;
 mod evaluation;
 mod event;
@@ -29,12 +30,15 @@ pub use computed_inputs::Normalizer;
 pub(crate) use computed_inputs::{Assignment, ComputedInputs, INPUT_STEPS, SourceField};
 pub(crate) use counters::Declines;
 pub use counters::{DecisionCounters, PolicyStats};
+pub(crate) use currency::is_currency_code;
+pub use currency::{Currency, currency_code};
 pub(crate) use dialect::{Content, Layout};
 pub use dialect::{Dialect, Encoding};
 pub(crate) use evaluation::NO_LEVEL;
 pub use evaluation::{Evaluation, NO_SCORE, ObservedEvent, outcome_name};
 pub use event::EventTable;
-pub(crate) use event_time::{NEVER_US, TimeBounds, TimeMode, UNIT_HINT};
+pub use event_time::NEVER_US;
+pub(crate) use event_time::{TimeBounds, TimeMode, UNIT_HINT};
 pub use features::{ComputedOutput, Feature};
 pub(crate) use ids::push_hex;
 pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
@@ -49,8 +53,8 @@ pub use outputs::{OutputField, Outputs, ReviewState};
 pub use policies::{Policies, PolicyName};
 pub use policy::FollowUp;
 pub use policy::Policy;
-pub use rule::{Guard, Rule};
-pub(crate) use rule::{Precedence, SideEffect, in_same_table, is_before};
+pub use rule::{Guard, Precedence, Rule};
+pub(crate) use rule::{SideEffect, in_same_table, is_before};
 pub use scoring::Level;
 pub(crate) use scoring::{GROUPS_MAX, SCORE_MAX, ScoreFormula, Scoring};
 pub use sources::{

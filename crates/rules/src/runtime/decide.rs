@@ -352,6 +352,11 @@ pub fn evaluate_in_background(
     let has_changed = side_effects::apply(policy, partitions, &decided, &hits)?;
     if !hits.is_empty() && (has_changed || policy.trigger.schedule.is_none()) {
         output_rows::alert(&policy.outputs, &mut partitions.at(home), &decided)?;
+        // A backtest has no ring, and nothing reads or trims its streams.
+        if partitions.ring().is_some() {
+            let kind = if policy.trigger.schedule.is_some() { "scheduled" } else { "delayed" };
+            super::notifications::publish_finding(policy, partitions, home, &decided, kind)?;
+        }
     }
     Ok(has_changed)
 }
@@ -390,7 +395,7 @@ fn persist(
         retention::expiry_us(policy, decision),
     )?;
     output_rows::set_timers(policy, tx, id)?;
-    output_rows::queue_review(policy, tx, decided)?;
+    output_rows::queue_review(policy, tx, home, decided)?;
     decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;

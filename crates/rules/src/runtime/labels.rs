@@ -16,7 +16,7 @@ use crate::model::{
 use std::{borrow::Cow, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateLabels},
+    builtin::tables::{Tables, TollgateIndexer, TollgateLabels, TollgateRelabeled},
     parameter::{FromParameter, Parameter, ParameterError},
     partitions::{Footprint, PartitionSet},
     procedure::{Code, Kind, Procedure},
@@ -24,7 +24,7 @@ use tollgate_procedures::{
     transaction::MultiTx,
 };
 use tollgate_schema::{
-    catalog::{TableDef, TableKind, TableOrganization},
+    catalog::{TableDef, TableId, TableKind, TableOrganization},
     codec::ParamReader,
     record,
     ring::Ring,
@@ -336,7 +336,7 @@ fn label_event(
         let record = LabelRecord { known_us, ..LabelRecord::new(column_name, label, at) };
         log_label(policy, partitions, (home, known), column, record)?
     } else {
-        write_label(&policy.event, partitions.store_mut(home), &known.decision, column, label)?
+        relabel(policy, partitions, (home, known), column, label)?
     };
     if has_changed != Some(true) {
         return Ok(has_changed.is_some());
@@ -375,7 +375,7 @@ pub fn check_time(known_us: i64, at_us: i64, now_us: i64) -> Result<(), Abort> {
 pub fn log_label(
     policy: &Policy,
     partitions: &mut Partitions<'_, '_>,
-    (home, IdentifiedDecision { id, decision }): (usize, &IdentifiedDecision<'_>),
+    (home, known @ IdentifiedDecision { id, decision }): (usize, &IdentifiedDecision<'_>),
     column: usize,
     record: LabelRecord<'_>,
 ) -> Result<Option<bool>, Abort> {
@@ -413,7 +413,7 @@ pub fn log_label(
     horizon.include(decision.at_us, &record);
     log.push(record);
     let latest = label_times::label_at(log.iter().filter(|old| old.is_for(name)), i64::MAX);
-    write_label(&policy.event, partitions.store_mut(home), decision, column, latest)?;
+    relabel(policy, partitions, (home, known), column, latest)?;
     let mut bytes = Vec::new();
     stored.write(&mut bytes);
     partitions.at(home).tollgate_decisions().update(id, |row| row.set_decision(&bytes))?;
@@ -434,6 +434,31 @@ pub(crate) fn with_label(
     record::encode_row(table, &values, now_us, &mut new.fixed, &mut new.tail)
         .map_err(|error| Abort::Row(error.to_string()))?;
     Ok(new)
+}
+
+/// Like [`write_label`], but also queues the change for the decision indexer, once that has started.
+fn relabel(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    (home, IdentifiedDecision { id, decision }): (usize, &IdentifiedDecision<'_>),
+    column: usize,
+    label: Option<&str>,
+) -> Result<Option<bool>, Abort> {
+    let (event, store) = (&policy.event, partitions.store_mut(home));
+    let indexer = policy.sources.system_tables.table_id(TollgateIndexer::ID);
+    if event.label != Some(column) || indexer == TableId::MAX || store.count(indexer) == 0 {
+        return write_label(event, store, decision, column, label);
+    }
+    let (table, row) = (store.catalog().table(event.table), event_row(event, store, decision)?);
+    let old = row.and_then(|row| label_in_row(table, row.as_ref(), column));
+    let has_changed = write_label(event, store, decision, column, label)?;
+    let (mut tx, at) = (partitions.at(home), decision.decided_us);
+    if has_changed == Some(true) && tx.read().tollgate_relabeled().get(id, at).is_none() {
+        let was_fraud = old.map(|old| event.is_fraud(Some(&old)).into());
+        tx.tollgate_relabeled().insert(TollgateRelabeled { id, at, was_fraud })?;
+        policy.stats.record_revision();
+    }
+    Ok(has_changed)
 }
 
 /// Writes a label to the event's row. Returns whether the row changed, or `None` if it no longer exists.

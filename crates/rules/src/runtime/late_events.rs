@@ -7,7 +7,7 @@ use super::{
     buffers::Buffers,
     evaluation,
     inputs::{StoreInputs, encoded},
-    output_rows,
+    notifications, output_rows,
     stored_decision::{IdentifiedDecision, StoredDecision},
     system_tables::{self, Partitions},
 };
@@ -99,11 +99,9 @@ pub(crate) fn alert_on_changes(
             evaluation.reasons = std::iter::once(&*message).chain(evaluation.reasons.iter()).collect();
             decision.extras.computed =
                 policy.logic.computed_values(&decision.event, decision.at_us, &observations)?;
-            output_rows::alert(
-                &policy.outputs,
-                &mut partitions.at(home),
-                &IdentifiedDecision { id, decision: StoredDecision { evaluation, ..decision } },
-            )?;
+            let finding = IdentifiedDecision { id, decision: StoredDecision { evaluation, ..decision } };
+            output_rows::alert(&policy.outputs, &mut partitions.at(home), &finding)?;
+            notifications::publish_finding(policy, partitions, home, &finding, "late_event")?;
         }
     }
     Ok(())

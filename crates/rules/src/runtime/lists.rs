@@ -210,7 +210,8 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
     Ok(())
 }
 
-fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
+/// Applies a [`ListChange`].
+pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     let ListChange { list, put, remove } = call;
     if tx.partition(0).read().tollgate_lists().get(&list, LIST_MARKER).is_none() {
         let names = names(&mut tx.partition(0), ListNames {})?;

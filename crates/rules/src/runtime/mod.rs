@@ -5,6 +5,7 @@
 
 pub mod backfill;
 pub mod buffers;
+pub mod cases;
 mod cells;
 pub mod decide;
 pub mod decision_ids;
@@ -17,6 +18,7 @@ pub mod labels;
 mod late_events;
 pub mod ledgers;
 pub mod lists;
+pub mod notifications;
 pub mod output_rows;
 mod overflow;
 pub mod precedence;

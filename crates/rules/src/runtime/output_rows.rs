@@ -1,6 +1,6 @@
 //! Writes the rows that follow from a decision: events, stream rows, alerts, timers and reviews.
 
-use super::{cells::ListFormat, retention, stored_decision::IdentifiedDecision};
+use super::{cases, cells::ListFormat, retention, stored_decision::IdentifiedDecision};
 use crate::model::{ColumnSource, DecisionId, FollowUp, OutputField, Outputs, Policy, ReviewState};
 use tollgate_procedures::{
     abort::Abort,
@@ -56,6 +56,7 @@ pub(crate) fn set_timers(policy: &Policy, tx: &mut Tx<'_>, id: &DecisionId) -> R
 pub(crate) fn queue_review(
     policy: &Policy,
     tx: &mut Tx<'_>,
+    partition: usize,
     IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
 ) -> Result<(), Abort> {
     if !policy.outputs.is_reviewed(decision.evaluation.outcome) {
@@ -73,5 +74,5 @@ pub(crate) fn queue_review(
         note: None,
         expires: retention::expiry_us(policy, decision),
     })?;
-    Ok(())
+    cases::add_review(policy, (tx, partition), id, decision, None).map(drop)
 }

@@ -2,6 +2,10 @@
 //! once and read for as long as the event's row is retained, so any format change requires a new version. It
 //! is encoded as a parameter set, in which each value carries its type.
 
+mod outline;
+
+pub use outline::DecisionOutline;
+
 use crate::model::{DecisionId, Evaluation, EventTable, Ruleset, Texts};
 use ring::digest::{SHA256, digest};
 use std::borrow::Cow;

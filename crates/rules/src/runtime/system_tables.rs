@@ -216,7 +216,7 @@ impl IndexKey {
         IndexKey(Vec::with_capacity(64)).text(text)
     }
 
-    pub(crate) fn text(mut self, text: impl AsRef<[u8]>) -> IndexKey {
+    pub fn text(mut self, text: impl AsRef<[u8]>) -> IndexKey {
         key::push_text(Some(text.as_ref()), &mut self.0);
         self
     }
@@ -227,8 +227,17 @@ impl IndexKey {
     }
 
     /// Returns the row with this primary key.
-    pub(crate) fn find(self, store: &Store, table: TableId) -> Option<RowRef<'_>> {
+    pub fn find(self, store: &Store, table: TableId) -> Option<RowRef<'_>> {
         store.find(table, &self.0).map(|row| store.row(table, row))
+    }
+
+    pub fn into_bytes(self) -> Vec<u8> {
+        self.0
+    }
+
+    /// Returns all rows with this prefix.
+    pub fn all(self, store: &Store, table: TableId, index: usize) -> impl Iterator<Item = RowRef<'_>> {
+        store.index_range(table, index, Bound::Included(&self.0), Bound::Included(&self.0))
     }
 
     /// Returns the rows with this prefix whose next column, a TIMESTAMP or BIGINT, is greater than `after`.

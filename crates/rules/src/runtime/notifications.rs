@@ -1,0 +1,107 @@
+//! Writes verdicts and findings to the built-in streams, in the transaction that causes them.
+
+use super::{
+    stored_decision::{IdentifiedDecision, StoredDecision},
+    system_tables::{Partitions, decision_in},
+};
+use crate::model::{DecisionId, Policies, Policy, clip, decision_id, hex, text_of};
+use tollgate_procedures::{abort::Abort, builtin::tables::Tables, transaction::Tx};
+use tollgate_schema::{
+    catalog::{FINDINGS_STREAM, VERDICTS_STREAM},
+    value::Value,
+};
+use tollgate_storage::{dynamic, typed::Access};
+
+/// The maximum number of rows that a partition of a built-in stream retains, except for exports.
+pub const ROWS_MAX: u64 = 100_000;
+/// The maximum age of a row in a built-in stream, except for exports: 30 days.
+pub const RETENTION_US: i64 = 30 * 86_400_000_000;
+
+/// Returns the names of the built-in streams to which these policies can write.
+pub fn streams_in_use(policies: &Policies) -> Vec<&'static str> {
+    let has_reviews = policies.iter().any(|policy| policy.outputs.reviews_per_day.is_some());
+    let has_findings = policies.iter().any(|policy| {
+        policy.has_follow_ups() || policy.trigger.schedule.is_some() || policy.outputs.alerts_if_late
+    });
+    has_reviews
+        .then_some(VERDICTS_STREAM)
+        .into_iter()
+        .chain(has_findings.then_some(FINDINGS_STREAM))
+        .collect()
+}
+
+/// Publishes the verdict of a review that this transaction has just closed.
+pub fn publish_verdict(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    partition: usize,
+    id: &DecisionId,
+    case_id: Option<&str>,
+) -> Result<(), Abort> {
+    let tx = &mut partitions.at(partition);
+    let decided = decision_in(&policy.event, &policy.sources, tx.store(), id)?;
+    let Some(review) = tx.read().tollgate_reviews().get(id) else { return Ok(()) };
+    let is_fraud = policy.event.is_fraud(review.verdict().map(|it| policy.event.canonical_label(it)));
+    let details =
+        [cell(review.verdict()), Value::TinyInt(is_fraud.into()), cell(review.reviewer()), cell(case_id)];
+    append(
+        policy,
+        tx,
+        VERDICTS_STREAM,
+        (partition, Some(id)),
+        decided.as_ref().map(|it| &it.decision),
+        details,
+    )
+}
+
+/// Publishes a finding. `kind` is `delayed`, `scheduled` or `late_event`.
+pub(crate) fn publish_finding(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    partition: usize,
+    IdentifiedDecision { id, decision }: &IdentifiedDecision<'_>,
+    kind: &str,
+) -> Result<(), Abort> {
+    let found = &decision.evaluation;
+    let rules = Value::Varchar(found.rules.join(","));
+    let details = [kind.into(), cell(found.severity.as_deref()), rules, cell(Some(found.reasons.joined()))];
+    let id = policy.trigger.schedule.is_none().then_some(id);
+    append(policy, &mut partitions.at(partition), FINDINGS_STREAM, (partition, id), Some(decision), details)
+}
+
+fn cell(text: Option<&str>) -> Value {
+    text.map_or(Value::Null, |text| clip(text).into())
+}
+
+/// Appends a row with the columns that both streams share, followed by `details`.
+fn append(
+    policy: &Policy,
+    tx: &mut Tx<'_>,
+    stream: &str,
+    (partition, id): (usize, Option<&DecisionId>),
+    decision: Option<&StoredDecision<'_>>,
+    details: [Value; 4],
+) -> Result<(), Abort> {
+    let (catalog, event, now_us) = (tx.store().catalog(), &policy.event, tx.now_us());
+    // Offline tools can evaluate rules on data from an earlier release.
+    let Some(table) = catalog.find(stream) else { return Ok(()) };
+    let (id, offset) = (id.map(hex), tx.store().stream_bounds(table).1);
+    let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
+    let value = |at: Option<usize>| cell(at.and_then(|at| text_of(decision?.event.get(at)?)).as_deref());
+    // EVENT_ID is never masked, because applications need it.
+    let is_public =
+        |at: &usize| event.column_of(*at).is_none_or(|at| !catalog.table(event.table).columns[at].personal);
+    let entity = policy.sources.entities.first();
+    let mut row = vec![
+        Value::Varchar(format!("msg_{}", hex(&message))),
+        cell(id.as_deref()),
+        value(event.id.filter(is_public)),
+        cell(Some(&policy.id.pack)),
+        cell(Some(&policy.id.name)),
+        cell(entity.map(|entity| entity.name.as_str())),
+        value(entity.map(|entity| entity.value)),
+        cell(decision.map(|it| &*it.evaluation.action).filter(|action| !action.is_empty())),
+    ];
+    row.extend(details);
+    Ok(dynamic::insert(tx.store_mut(), table, &row, now_us)?)
+}
