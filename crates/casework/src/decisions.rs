@@ -4,27 +4,19 @@ use bytes::Bytes;
 use std::ops::{Bound, Range};
 use tollgate_procedures::{
     abort::Abort,
-    builtin::tables::{Tables, TollgateDecisions, TollgateDecisionsRef},
+    builtin::tables::{Tables, TollgateDecisionsRef},
     procedure::Procedure,
     system_call::{message, system_call},
     transaction::Tx,
 };
 use tollgate_rules::{deploy::deployments::StoredRuleset, model::DecisionId};
 use tollgate_schema::{catalog::TableId, row::RowRef, types::Type};
-use tollgate_storage::{Store, key, tier::Direction, typed::Access};
+use tollgate_storage::{Store, key};
 
 system_call! {
     /// Returns the decision with this ID, if it is in the partition.
     DecisionFind("@Decision") -> Option<EncodedDecision> {
         id: DecisionId,
-    }
-}
-
-system_call! {
-    /// Returns a partition's latest decisions before `before_us`, newest first.
-    DecisionsLatest("@Decisions") -> DecisionsPage {
-        before_us: i64,
-        limit: i64,
     }
 }
 
@@ -45,15 +37,6 @@ message! {
 }
 
 message! {
-    /// A page of decisions from one partition.
-    struct DecisionsPage {
-        decisions: Vec<EncodedDecision>,
-        /// The partition's time at the read. All future decisions in the partition have later timestamps.
-        read_us: i64,
-    }
-}
-
-message! {
     /// A decision in storage format, with its ID.
     struct EncodedDecision {
         id: DecisionId,
@@ -63,18 +46,14 @@ message! {
 }
 
 /// The index by time.
-const BY_TIME: usize = 0;
+pub(crate) const BY_TIME: usize = 0;
 
 /// The maximum number of decisions in a response.
 pub const DECISIONS_MAX: usize = 1000;
 
 /// Returns the system procedures that read decisions.
 pub fn procedures() -> Vec<Procedure> {
-    vec![
-        Procedure::system(find).read_only(),
-        Procedure::system(latest).read_only(),
-        Procedure::system(ruleset).read_only(),
-    ]
+    vec![Procedure::system(find).read_only(), Procedure::system(ruleset).read_only()]
 }
 
 fn copy_decision(row: &TollgateDecisionsRef<'_>) -> EncodedDecision {
@@ -101,16 +80,6 @@ fn time_key(time_us: i64) -> Vec<u8> {
     let mut key = Vec::new();
     key::push_integer(time_us, Type::Timestamp, &mut key);
     key
-}
-
-fn latest(tx: &mut Tx<'_>, call: DecisionsLatest) -> Result<DecisionsPage, Abort> {
-    let limit = usize::try_from(call.limit).unwrap_or(0).min(DECISIONS_MAX);
-    let table = tx.tables()[usize::from(TollgateDecisions::ID)];
-    let [from, to] = [0, call.before_us.min(tx.now_us() + 1).max(0)].map(time_key);
-    let (from, to) = (Bound::Included(&from[..]), Bound::Excluded(&to[..]));
-    let rows = tx.store().reader(table).index_range(BY_TIME, from, to, Direction::Backward);
-    let decisions = rows.take(limit).map(|row| copy_decision(&row.row().into())).collect();
-    Ok(DecisionsPage { decisions, read_us: tx.now_us() })
 }
 
 fn ruleset(

@@ -100,6 +100,11 @@ pub fn summary(
         },
         grounds: None,
         what: None,
+        amount: policy.and_then(|policy| numeric(&values[policy.event.money?])),
+        currency: policy.and_then(|policy| policy.event.currency_of(&values)).map(String::from),
+        label: None,
+        is_fraud: None,
+        imported: decision.extras.import.is_some(),
     }
 }
 
@@ -523,6 +528,7 @@ pub fn history(
         ledgers: balances.collect(),
         events: history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect(),
         before: history.next_page_us.map(exact_time),
+        missing_index: crate::entities::missing_index(policy, catalog, entity).filter(|_| history.is_partial),
     }
 }
 
@@ -571,13 +577,6 @@ pub fn decided_us(past: &PastEvent) -> Option<i64> {
 
 fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
     StoredDecision::read(past.decision.as_ref()?).ok()
-}
-
-/// Returns the [`summary`] of an event that a custom procedure decided.
-pub fn summarize_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionSummary> {
-    let mut shown = summary(&DecisionId::default(), &decision_of(past)?, Some(policy));
-    (shown.decision.id, shown.what) = (past.id.clone()?, Some(past.record.as_ref()?.summary.clone()));
-    Some(shown)
 }
 
 /// Explains an event that a custom procedure decided.

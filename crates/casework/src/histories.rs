@@ -5,10 +5,21 @@
 //! storing its event. Instead, an [`EventReader`] derives the outcome from the event's row. The reasons come
 //! from reevaluating the event with the active rules against the preceding rows.
 
+mod scan;
+
+pub use scan::{Activity, EntityScan, Position, TimelinePage, TimelineRead};
+
+use crate::activity::{self, ActivityCount};
 use crate::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
+use crate::search::{self, EventSearch};
 use bytes::Bytes;
 use serde_json::Value as Json;
-use std::{cell::Cell, cmp::Reverse, collections::BTreeMap, ptr, sync::Arc};
+use std::{
+    cell::{Cell, OnceCell},
+    collections::BTreeMap,
+    ptr,
+    sync::Arc,
+};
 use tollgate_cel::RuleInputs;
 use tollgate_procedures::{
     abort::Abort,
@@ -30,20 +41,12 @@ use tollgate_rules::{
         system_tables::id_of,
     },
 };
-use tollgate_schema::{
-    catalog::{TableKind, TableOrganization},
-    record::column_value,
-    row::RowRef,
-    value::Value,
-};
-use tollgate_storage::{Store, Timeline, typed::Access};
+use tollgate_schema::{record::column_value, row::RowRef, value::Value};
+use tollgate_storage::{Store, typed::Access};
 
 /// The maximum number of rows that one history read scans, so that a selective filter cannot block the
 /// partition.
 const HISTORY_ROWS_MAX: usize = 20_000;
-
-/// The scan limit for the newest events across all keys, which the console polls every second.
-const NEWEST_ROWS_MAX: usize = 2_000;
 
 /// The number of rows that reevaluation may scan per call. Further events are returned without reasons. This
 /// bounds the cost of heavily used cards, whose windows are large.
@@ -70,6 +73,21 @@ pub trait EventReader: Send + Sync {
     /// Returns the name of an index on a low-cardinality column and the timestamp, with all values of that
     /// column. The index is used to find the newest events.
     fn sources(&self, store: &Store) -> (&'static str, Vec<Value>);
+
+    /// Returns the display name of one of the values of [`EventReader::sources`].
+    fn source_name(&self, _store: &Store, source: &Value) -> String {
+        source.to_string()
+    }
+
+    /// Returns the singular nouns for an event and for its source, such as `tap` and `station`.
+    fn nouns(&self) -> (&'static str, &'static str) {
+        ("event", "source")
+    }
+
+    /// Returns the currency in whose minor unit the procedure stores amounts. A policy can override it.
+    fn currency(&self) -> Option<&'static str> {
+        None
+    }
 }
 
 /// Event readers, keyed by procedure name.
@@ -122,6 +140,8 @@ message! {
         events: Vec<PastEvent>,
         /// The `before_us` value for the next page, or `None` if this is the last page.
         next_page_us: Option<i64>,
+        /// Whether events may be missing because the entity has no index.
+        is_partial: bool,
     }
 }
 
@@ -134,16 +154,6 @@ system_call! {
         before_us: i64,
         limit: u32,
         /// The outcomes to include, encoded by [`outcome_bits`].
-        outcomes: u16,
-    }
-}
-
-system_call! {
-    /// Returns the newest events of a custom procedure by event time, excluding future-dated ones.
-    EventsNewest("@NewestEvents") -> Vec<PastEvent> {
-        policy: PolicyName,
-        after_us: i64,
-        limit: u32,
         outcomes: u16,
     }
 }
@@ -195,12 +205,22 @@ pub fn action_of(outcome: Outcome) -> &'static str {
 }
 
 /// Returns the system procedures that read entity histories and events.
-pub fn procedures(policies: &Policies, readers: EventReaders) -> [Procedure; 3] {
+pub fn procedures(policies: &Policies, readers: EventReaders) -> [Procedure; 7] {
     let known = Arc::new((policies.clone(), readers));
+    let policies = policies.clone();
     [
+        Procedure::system(move |tx, call| Ok(crate::entities::lists::memberships(&policies, tx, &call)))
+            .read_only(),
+        procedure(&known, |call: &EntityScan| &call.policy, |events, call| events.activities(&call)),
+        procedure(&known, |call: &TimelineRead| &call.policy, |events, call| events.timeline_page(&call)),
         procedure(&known, |call: &EntityRead| &call.policy, |events, call| events.entity_history(&call)),
-        procedure(&known, |call: &EventsNewest| &call.policy, |events, call| Ok(events.newest(&call))),
+        procedure(
+            &known,
+            |call: &EventSearch| &call.policy,
+            |events, call| search::events::search(events, &call.probe, events.current.now_us),
+        ),
         procedure(&known, |call: &EventFind| &call.policy, |events, call| Ok(events.find(&call))),
+        procedure(&known, |call: &ActivityCount| &call.policy, |events, call| activity::count(events, &call)),
     ]
 }
 
@@ -226,6 +246,7 @@ fn procedure<C: SystemCall>(
                 stores: &[store],
                 current: Stores::of(tx),
                 evaluated_rows: Cell::new(0),
+                customers: OnceCell::new(),
             },
             call,
         )
@@ -234,15 +255,17 @@ fn procedure<C: SystemCall>(
 }
 
 /// The events of a policy in one partition.
-struct Events<'a> {
-    policy: &'a Policy,
-    reader: Option<&'a dyn EventReader>,
-    store: &'a Store,
+pub(crate) struct Events<'a> {
+    pub(crate) policy: &'a Policy,
+    pub(crate) reader: Option<&'a dyn EventReader>,
+    pub(crate) store: &'a Store,
     /// `store` as a slice, for timelines.
     stores: &'a [&'a Store],
     /// `store` in the form that rule evaluation needs.
     current: Stores<'a>,
     evaluated_rows: Cell<usize>,
+    /// The customers whose histories this call searches for an entity without an index.
+    customers: OnceCell<Vec<Value>>,
 }
 
 impl Events<'_> {
@@ -253,6 +276,7 @@ impl Events<'_> {
             balances: vec![],
             events: vec![],
             next_page_us: None,
+            is_partial: false,
         };
         let entity = self.policy.sources.entities.iter().position(|entity| entity.name == call.entity);
         let Some((entity, key)) = entity.and_then(|at| Some((at, self.policy.key(at, &call.key)?))) else {
@@ -271,7 +295,7 @@ impl Events<'_> {
         }
         let (rows, next_page_us) = self.page(entity, &key, call);
         history.events = rows.into_iter().map(|row| self.event(row)).collect::<Result<_, _>>()?;
-        Ok(EntityHistory { next_page_us, ..history })
+        Ok(EntityHistory { next_page_us, is_partial: self.is_partial(entity), ..history })
     }
 
     /// Returns a page of rows and the cursor for the next page. The cursor is a timestamp, so rows with equal
@@ -292,7 +316,7 @@ impl Events<'_> {
                 next_page_us = Some(last_us);
                 return false;
             }
-            if takes_all || call.outcomes & outcome_bits([self.outcome(row)]) != 0 {
+            if takes_all || call.outcomes & outcome_bits([self.action(row).1]) != 0 {
                 rows.push(row);
             }
             (scanned, last_us) = (scanned + 1, at_us);
@@ -301,36 +325,9 @@ impl Events<'_> {
         (rows, next_page_us)
     }
 
-    /// Returns the newest events. For each index value from `EventReader::sources`, this scans backward in
-    /// growing time windows, so that it reads few rows older than those it returns.
-    fn newest(&self, call: &EventsNewest) -> Vec<PastEvent> {
-        const INITIAL_WINDOW_US: i64 = 10_000;
-        let Some(reader) = self.reader else { return Vec::new() };
-        let (table, limit) = (self.policy.event.table, (call.limit as usize).min(DECISIONS_MAX));
-        let (index, sources) = reader.sources(self.store);
-        let indexes = &self.store.catalog().table(table).indexes;
-        let Some(index) = indexes.iter().position(|known| known.name.eq_ignore_ascii_case(index)) else {
-            return Vec::new();
-        };
-        let (mut found, mut scanned) = (Vec::new(), 0);
-        let (mut until_us, mut width_us) = (self.current.now_us, INITIAL_WINDOW_US);
-        while found.len() < limit && scanned < NEWEST_ROWS_MAX && until_us > call.after_us {
-            let after_us = until_us.saturating_sub(width_us).max(call.after_us);
-            for key in &sources {
-                let mut left = (NEWEST_ROWS_MAX / sources.len()).max(1);
-                Timeline { stores: self.stores, table, index: Some(index), key }.visit(until_us, |row| {
-                    let at_us = self.time_of(row);
-                    if at_us > after_us && call.outcomes & outcome_bits([reader.outcome(row)]) != 0 {
-                        found.push(row);
-                    }
-                    (scanned, left) = (scanned + 1, left - 1);
-                    at_us > after_us && left > 0
-                });
-            }
-            (until_us, width_us) = (after_us, width_us.saturating_mul(4));
-        }
-        found.sort_by_key(|row| Reverse(self.time_of(*row)));
-        found.into_iter().take(limit).map(|row| self.recorded(reader, row, false)).collect()
+    /// Returns whether the call has enough budget left to find the reasons for another event.
+    pub(crate) fn can_reevaluate(&self) -> bool {
+        self.evaluated_rows.get() < EVALUATED_ROWS_MAX
     }
 
     fn find(&self, call: &EventFind) -> Option<PastEvent> {
@@ -351,52 +348,16 @@ impl Events<'_> {
         rows
     }
 
-    /// Visits an entity's events, newest first. Visits nothing if there is no suitable index.
-    fn visit<'k>(
-        &'k self,
-        entity: usize,
-        key: &'k Value,
-        until_us: i64,
-        visit: impl FnMut(RowRef<'k>) -> bool,
-    ) {
-        let (event, entity) = (&self.policy.event, &self.policy.sources.entities[entity]);
-        let Some(path) = entity.histories.iter().find(|path| path.table == event.table) else { return };
-        let is_clustered = match self.store.catalog().table(event.table).kind {
-            TableKind::Table(TableOrganization::History { time, .. }) => {
-                entity.is_home && event.column_sources[time] == ColumnSource::Value(event.time)
-            }
-            _ => false,
-        };
-        if path.index.is_some() || is_clustered {
-            Timeline { stores: self.stores, table: event.table, index: path.index, key }
-                .visit(until_us, visit);
-        }
-    }
-
-    fn column(&self, row: RowRef<'_>, source: ColumnSource) -> Option<Value> {
+    pub(crate) fn column(&self, row: RowRef<'_>, source: ColumnSource) -> Option<Value> {
         let column = self.policy.event.column_sources.iter().position(|known| *known == source)?;
         let value = column_value(self.store.catalog().table(self.policy.event.table), row, column);
         (value != Value::Null).then_some(value)
     }
 
-    fn time_of(&self, row: RowRef<'_>) -> i64 {
+    pub(crate) fn time_of(&self, row: RowRef<'_>) -> i64 {
         match self.column(row, ColumnSource::Value(self.policy.event.time)) {
             Some(Value::Timestamp(at_us)) => at_us,
             _ => 0,
-        }
-    }
-
-    fn outcome(&self, row: RowRef<'_>) -> Outcome {
-        if let Some(reader) = self.reader {
-            return reader.outcome(row);
-        }
-        match self.column(row, ColumnSource::Output(OutputField::Action)) {
-            Some(Value::Varchar(action)) => self.policy.logic.outcome(&action),
-            _ => self
-                .stored_decision(row)
-                .ok()
-                .flatten()
-                .map_or(Outcome::None, |(_, stored_decision)| stored_decision.evaluation.outcome),
         }
     }
 
@@ -471,7 +432,7 @@ impl Events<'_> {
 
     /// Reconstructs the decision for a custom procedure's event. Unless `explains` is set, only events that
     /// the rules declined are reevaluated.
-    fn recorded(&self, reader: &dyn EventReader, row: RowRef<'_>, explains: bool) -> PastEvent {
+    pub(crate) fn recorded(&self, reader: &dyn EventReader, row: RowRef<'_>, explains: bool) -> PastEvent {
         let (policy, at_us) = (self.policy, self.time_of(row));
         let (outcome, record) = (reader.outcome(row), reader.record(self.store, row));
         if outcome == Outcome::None {
@@ -484,7 +445,7 @@ impl Events<'_> {
         let id = format!("{}:{key}:{at_us}:{ordinal}", policy.trigger.procedure);
         let mut evaluation = bare_evaluation(outcome, record.failed_check.clone());
         let (mut observations, mut has_different_outcome) = (Vec::new(), false);
-        let needs_reasons = outcome != Outcome::Accept && self.evaluated_rows.get() < EVALUATED_ROWS_MAX;
+        let needs_reasons = outcome != Outcome::Accept && self.can_reevaluate();
         if record.failed_check.is_none() && (explains || needs_reasons) {
             let current = StoreInputs::new(&policy.sources, self.current, &event);
             let inputs = InputsBefore { current, events: self, row, at_us };

@@ -288,12 +288,9 @@ impl<'a> Masker<'a> {
 
     /// Returns whether the event reader of the policy's custom procedure exposes a personal column.
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
-        let MaskContext { policies, catalog, event_readers } = self.context;
+        let MaskContext { policies, event_readers, .. } = self.context;
         let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.trigger.procedure));
-        reader.iter().flat_map(|reader| reader.columns_shown()).any(|(table, column)| {
-            let table = catalog.find(table).map(|id| catalog.table(id));
-            table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))
-        })
+        reader.is_some_and(|reader| crate::activity::shows_personal(self.context, *reader))
     }
 
     fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, parent: &Scope) {
@@ -323,7 +320,7 @@ impl<'a> Masker<'a> {
             }
             ("event", id) if personal.has_personal_id => self.hide(id),
             ("id", id) if personal.has_personal_decision_id => self.hide(id),
-            ("money", amount) if personal.has_personal_money => self.hide(amount),
+            ("money" | "amount", amount) if personal.has_personal_money => self.hide(amount),
             ("severity", text) if personal.has_personal_severity => self.hide(text),
             ("reasons" | "grounds" | "reason" | "customer", text) if personal.has_personal_reason => {
                 self.hide(text)

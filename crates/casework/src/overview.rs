@@ -1,13 +1,15 @@
-//! Lists the review queues, ledgers and lists, for analysts who lack permission to read the rules.
+//! Lists the policies, review queues, ledgers and lists, for analysts who lack permission to read the rules.
 
+use crate::{masking::MaskContext, policy_metadata::PolicyMetadata};
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tollgate_rules::model::{LedgerKind, Matching, Policies};
+use tollgate_rules::model::{LedgerKind, Matching};
 use utoipa::ToSchema;
 
-/// The review queues, ledgers and lists that the active packs declare.
+/// The policies, review queues, ledgers and lists that the active packs declare.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct CaseworkOverview {
+    pub policies: Vec<PolicyMetadata>,
     pub queues: Vec<ReviewQueueDeclaration>,
     pub ledgers: Vec<LedgerDeclaration>,
     pub lists: Vec<ListDeclaration>,
@@ -57,10 +59,10 @@ pub struct ListDeclaration {
 }
 
 impl CaseworkOverview {
-    /// Collects the declarations of `policies`.
-    pub fn of(policies: &Policies) -> CaseworkOverview {
+    /// Collects the declarations of the active packs.
+    pub fn of(context: MaskContext<'_>) -> CaseworkOverview {
         let (mut queues, mut ledgers, mut lists) = (Vec::new(), BTreeMap::new(), Vec::new());
-        for policy in policies.iter() {
+        for policy in context.policies.iter() {
             let (id, event) = (&policy.id, &policy.event);
             queues.extend(policy.outputs.reviews_per_day.map(|a_day| ReviewQueueDeclaration {
                 pack: id.pack.clone(),
@@ -91,6 +93,7 @@ impl CaseworkOverview {
                 policy: id.name.clone(),
             }));
         }
-        CaseworkOverview { queues, ledgers: ledgers.into_values().collect(), lists }
+        let policies = context.policies.iter().map(|policy| PolicyMetadata::of(context, policy)).collect();
+        CaseworkOverview { policies, queues, ledgers: ledgers.into_values().collect(), lists }
     }
 }

@@ -87,6 +87,20 @@ pub struct DecisionSummary {
     /// A custom procedure's description of the event, such as `entry at Harvard`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub what: Option<String>,
+    /// The value of the policy's money column.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub amount: Option<Numeric>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub currency: Option<String>,
+    /// The event's current label. Only search results have it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub label: Option<String>,
+    /// Whether that label counts as fraud.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub is_fraud: Option<bool>,
+    /// True if the event was imported, so that no rules evaluated it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub imported: bool,
 }
 
 /// A decision with the evaluation of each rule.
@@ -98,6 +112,9 @@ pub struct DecisionExplanation {
     pub rules: Vec<ExplainedRule>,
     #[serde(flatten)]
     pub version: DecisionRuleset,
+    /// The version number of the ruleset.
+    #[serde(rename = "version", skip_serializing_if = "Option::is_none")]
+    pub version_number: Option<u32>,
     /// The event's fields.
     #[schema(value_type = Map<String, Value>)]
     pub values: Value,
@@ -229,6 +246,9 @@ pub struct EntityHistoryPage {
     pub events: Vec<HistoryEvent>,
     /// The `before` parameter for the next page, or null if this is the last page.
     pub before: Option<String>,
+    /// The statement that creates the entity's index. Present only if events may be missing without it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub missing_index: Option<String>,
 }
 
 /// An event in an entity's history. `pack`, `policy`, `ruleset`, `reasons` and `rules` are present only while
@@ -286,12 +306,15 @@ pub struct ReviewPage {
 pub struct Review {
     /// The decision ID.
     pub id: String,
+    /// The ID of the review's case.
+    pub case_id: Option<String>,
     /// The decision time.
     pub at: String,
     /// The deadline for the review.
     pub due: String,
     /// The event's amount.
     pub money: Option<Numeric>,
+    pub currency: Option<String>,
     pub state: Option<ReviewState>,
     /// The user who claimed or closed the review.
     pub reviewer: Option<String>,

@@ -2,7 +2,7 @@
 //! becomes the event's label unless the event already has one.
 
 use crate::{
-    explanation,
+    cases, explanation,
     responses::{Review, ReviewPage},
 };
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateReviews, TollgateReviewsRef},
     system_call::system_call,
-    transaction::MultiTx,
+    transaction::{MultiTx, Tx},
 };
 use tollgate_rules::{
     model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
     runtime::{
-        decision_ids, labels,
+        decision_ids, labels, notifications,
         system_tables::{IndexKey, Partitions, id_of},
     },
 };
@@ -131,32 +131,21 @@ impl<'a, 's> Queue<'a, 's> {
     }
 
     fn render(&mut self, locations: &[ReviewLocation]) -> Result<ReviewPage, Abort> {
-        let mut shown = Vec::new();
+        let mut reviews = Vec::new();
         for (id, partition) in locations {
-            let tx = self.partitions.at(*partition);
-            let (read, decision) = (tx.read(), self.policy.sources.system_tables.decision(tx.store(), id)?);
-            let row = read.tollgate_reviews().get(id).expect("the review was just found");
-            let event = &self.policy.event;
-            let money = decision.as_ref().zip(event.money);
-            let money =
-                money.and_then(|(decision, money)| explanation::numeric(&decision.event_for(event)[money]));
-            shown.push(Review {
-                id: hex(id),
-                at: iso(row.at()),
-                due: iso(row.at() + self.policy.outputs.review_within_us),
-                money,
-                state: STATES.get(row.state() as usize).copied(),
-                reviewer: row.reviewer().map(String::from),
-                verdict: row.verdict().map(String::from),
-                note: row.note().map(String::from),
-                decision: decision.map(|decision| explanation::summary(id, &decision, Some(self.policy))),
-            });
+            reviews.extend(render(self.policy, &self.partitions.at(*partition), id)?);
         }
-        Ok(ReviewPage { reviews: shown })
+        Ok(ReviewPage { reviews })
     }
 
-    fn change(&mut self, (id, partition): ReviewLocation, call: &ReviewWork) -> Result<(), Abort> {
-        let (now_us, tx) = (self.partitions.now_us, &mut self.partitions.at(partition));
+    /// Closes a review, or claims or releases its whole case.
+    fn change(
+        &mut self,
+        (id, partition): ReviewLocation,
+        call: &ReviewWork,
+        verdict: Option<&Verdict<'_>>,
+    ) -> Result<(), Abort> {
+        let tx = &mut self.partitions.at(partition);
         let read = tx.read();
         let row = read.tollgate_reviews().get(&id).expect("the review was just found");
         match row.reviewer() {
@@ -172,34 +161,97 @@ impl<'a, 's> Queue<'a, 's> {
             }
             _ => {}
         }
-        let claimed_at = match call.state {
-            ReviewState::Open => None,
-            ReviewState::Claimed => row.claimed_at().or(Some(now_us)),
-            ReviewState::Closed => row.claimed_at(),
-        };
-        tx.tollgate_reviews().update(&id, |review| {
-            review.set_state(call.state as i8);
-            review.set_reviewer((call.state != ReviewState::Open).then_some(&call.reviewer));
-            review.set_claimed_at(claimed_at);
-            review.set_closed_at((call.state == ReviewState::Closed).then_some(now_us));
-            review.set_verdict(call.verdict.as_deref());
-            review.set_note(call.note.as_deref().map(clip));
-        })?;
-        // An existing label, such as a chargeback, takes precedence over the verdict.
-        if let (Some(verdict), Ok(column)) = (&call.verdict, labels::label_column(self.policy, None))
-            && labels::label_of(
-                &self.policy.event,
-                &self.policy.sources,
-                self.partitions.store(partition),
-                &id,
-                column,
-            )?
-            .is_none()
-        {
-            labels::label_in(self.policy, &mut self.partitions, partition, &id, column, Some(verdict))?;
+        let case = cases::case_of(self.policy, tx, partition, &id)?;
+        let case = &mut case.ok_or_else(|| Abort::user("review has expired"))?;
+        let assignee = (call.state == ReviewState::Claimed).then_some(&*call.reviewer);
+        match verdict {
+            Some(verdict) => {
+                cases::close_reviews(self.policy, &mut self.partitions, partition, case, &[id], verdict)
+            }
+            None => {
+                tx.tollgate_reviews().update(&id, |review| {
+                    review.set_note(call.note.as_deref().map(clip));
+                })?;
+                cases::set_assignee(self.policy, tx, case, assignee, &call.reviewer)
+            }
         }
-        Ok(())
     }
+}
+
+/// Returns a review, if it exists.
+pub(crate) fn render(policy: &Arc<Policy>, tx: &Tx<'_>, id: &DecisionId) -> Result<Option<Review>, Abort> {
+    let (read, decision) = (tx.read(), policy.sources.system_tables.decision(tx.store(), id)?);
+    let Some(row) = read.tollgate_reviews().get(id) else { return Ok(None) };
+    let values = decision.as_ref().map(|decision| decision.event_for(&policy.event));
+    Ok(Some(Review {
+        id: hex(id),
+        case_id: read.tollgate_case_reviews().get(id).map(|link| hex(&id_of(link.case_id()))),
+        at: iso(row.at()),
+        due: iso(row.at() + policy.outputs.review_within_us),
+        money: values.as_ref().and_then(|values| explanation::numeric(&values[policy.event.money?])),
+        currency: values.as_ref().and_then(|values| policy.event.currency_of(values)).map(String::from),
+        state: STATES.get(row.state() as usize).copied(),
+        reviewer: row.reviewer().map(String::from),
+        verdict: row.verdict().map(String::from),
+        note: row.note().map(String::from),
+        decision: decision.map(|decision| explanation::summary(id, &decision, Some(policy))),
+    }))
+}
+
+/// A validated verdict.
+pub(crate) struct Verdict<'a> {
+    pub(crate) label: &'a str,
+    pub(crate) reviewer: &'a str,
+    note: Option<&'a str>,
+}
+
+impl<'a> Verdict<'a> {
+    /// Rejects typos, because a review cannot be reopened and a misspelled "fraud" would count as legitimate.
+    pub(crate) fn new(
+        policy: &Policy,
+        label: &'a str,
+        reviewer: &'a str,
+        note: Option<&'a str>,
+    ) -> Result<Self, Abort> {
+        // Skip verdicts that contain non-letters or are much longer, such as "nochargeback": their
+        // resemblance to a fraud label is intentional.
+        if !policy.event.is_fraud(Some(label))
+            && label.chars().all(char::is_alphabetic)
+            && let Some(suggestion) = nearest(label, policy.event.fraud.iter().map(String::as_str))
+            && label.len() <= suggestion.len() + 1
+        {
+            return Err(Abort::user(format!(
+                "verdict {label} would not count as fraud; did you mean {suggestion}?"
+            )));
+        }
+        Ok(Verdict { label, reviewer, note })
+    }
+}
+
+/// Closes a pending review, labels its event and publishes the verdict. Every verdict takes this path.
+pub(crate) fn close_review(
+    policy: &Policy,
+    partitions: &mut Partitions<'_, '_>,
+    (id, partition): ReviewLocation,
+    case_id: &str,
+    verdict: &Verdict<'_>,
+) -> Result<(), Abort> {
+    let now_us = partitions.now_us;
+    partitions.at(partition).tollgate_reviews().update(&id, |review| {
+        review.set_state(ReviewState::Closed as i8);
+        review.set_reviewer(Some(verdict.reviewer));
+        review.set_closed_at(Some(now_us));
+        review.set_verdict(Some(verdict.label));
+        review.set_note(verdict.note.map(clip));
+    })?;
+    // An existing label, such as a chargeback, takes precedence over the verdict.
+    if let Ok(column) = labels::label_column(policy, None)
+        && labels::label_of(&policy.event, &policy.sources, partitions.store(partition), &id, column)?
+            .is_none()
+    {
+        labels::label_in(policy, partitions, partition, &id, column, Some(verdict.label))?;
+    }
+    notifications::publish_verdict(policy, partitions, partition, &id, Some(case_id))
 }
 
 pub(crate) fn list(
@@ -212,7 +264,7 @@ pub(crate) fn list(
 }
 
 /// Interprets `text` as a decision ID and as an event ID.
-fn candidate_ids(policy: &Policy, text: &str) -> impl Iterator<Item = DecisionId> + use<> {
+pub(crate) fn candidate_ids(policy: &Policy, text: &str) -> impl Iterator<Item = DecisionId> + use<> {
     parse_id(text).into_iter().chain([policy.event.decision_id_of_text(text)])
 }
 
@@ -231,19 +283,8 @@ pub(crate) fn update(
     if call.verdict.is_some() != (call.state == ReviewState::Closed) {
         return Err(Abort::user("a verdict is required to close a review and is not allowed otherwise"));
     }
-    // Catch typos, because a review cannot be reopened and a misspelled "fraud" would count as legitimate.
-    // Skip verdicts that contain non-letters or are much longer, such as "nochargeback": their resemblance to
-    // a fraud label is intentional.
-    if let Some(verdict) =
-        call.verdict.as_deref().filter(|verdict| !queue.policy.event.is_fraud(Some(verdict)))
-        && verdict.chars().all(char::is_alphabetic)
-        && let Some(suggestion) = nearest(verdict, queue.policy.event.fraud.iter().map(String::as_str))
-        && verdict.len() <= suggestion.len() + 1
-    {
-        return Err(Abort::user(format!(
-            "verdict {verdict} would not count as fraud; did you mean {suggestion}?"
-        )));
-    }
+    let verdict = |label| Verdict::new(queue.policy, label, &call.reviewer, call.note.as_deref());
+    let verdict = call.verdict.as_deref().map(verdict).transpose()?;
     let location = match &call.id {
         Some(id) => Some(queue.find(id, &call)?),
         None if call.state != ReviewState::Claimed => return Err(Abort::user("a review ID is required")),
@@ -252,6 +293,6 @@ pub(crate) fn update(
             own.or_else(|| queue.oldest(ReviewState::Open, 0, None, 1).pop())
         }
     };
-    location.into_iter().try_for_each(|location| queue.change(location, &call))?;
+    location.into_iter().try_for_each(|location| queue.change(location, &call, verdict.as_ref()))?;
     queue.render(location.as_slice())
 }

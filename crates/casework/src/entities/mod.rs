@@ -1,0 +1,128 @@
+//! Entities across policies and packs. An entity is identified by its type, which is its name in the
+//! `[entities]` of a policy, and by its key.
+
+pub mod lists;
+pub mod timeline;
+pub mod totals;
+
+use crate::{exposure::PersonalNames, histories::EntityScan};
+use std::{collections::BTreeSet, sync::Arc};
+use tollgate_rules::model::{EntityPath, HistoryPath, Policies, Policy};
+use tollgate_schema::catalog::Catalog;
+
+/// One policy's declaration of an entity type, as one user may see it.
+#[derive(Clone)]
+pub struct EntitySource {
+    pub policy: Arc<Policy>,
+    /// The index among the policy's entities.
+    pub entity: usize,
+    /// The statement that creates the entity's index, if there is none.
+    pub missing_index: Option<String>,
+    /// Whether the user may look up and see the keys.
+    pub is_visible: bool,
+    /// Whether the keys, amounts or labels are personal and the user may see them.
+    pub reveals_personal: bool,
+    has_amounts: bool,
+    has_labels: bool,
+}
+
+impl EntitySource {
+    /// Returns the entities of all policies that decide events.
+    pub fn all(policies: &Policies, catalog: &Catalog, may_see_personal: bool) -> Vec<EntitySource> {
+        let mut sources = Vec::new();
+        for policy in policies.iter().filter(|policy| policy.trigger.schedule.is_none()) {
+            let (personal, event) = (PersonalNames::of(policy, catalog), &policy.event);
+            let has_personal_label =
+                event.label.is_some_and(|at| personal.occurs_in(&event.column_names[at]));
+            for (entity, path) in policy.sources.entities.iter().enumerate() {
+                let parts =
+                    [personal.entities.contains(&path.name), personal.has_personal_money, has_personal_label];
+                let [is_visible, has_amounts, has_labels] =
+                    parts.map(|is_personal| may_see_personal || !is_personal);
+                sources.push(EntitySource {
+                    policy: policy.clone(),
+                    entity,
+                    missing_index: missing_index(policy, catalog, entity),
+                    is_visible,
+                    reveals_personal: may_see_personal && parts.contains(&true),
+                    has_amounts,
+                    has_labels,
+                });
+            }
+        }
+        sources
+    }
+
+    pub fn path(&self) -> &EntityPath {
+        &self.policy.sources.entities[self.entity]
+    }
+
+    /// Returns the entity type.
+    pub fn name(&self) -> &str {
+        &self.path().name
+    }
+
+    /// Returns the canonical form of a key, or `None` if no entity of this source can have it.
+    pub fn key(&self, text: &str) -> Option<String> {
+        self.path().key(text).ok().map(|key| key.to_string()).filter(|key| !key.is_empty())
+    }
+
+    /// Returns the call that summarizes up to `rows_max` events of each key in a partition.
+    pub fn scan(&self, keys: Vec<String>, rows_max: u32, neighbors: Vec<String>) -> EntityScan {
+        let EntitySource { has_amounts, has_labels, .. } = *self;
+        let (policy, entity) = ((&*self.policy).into(), self.name().to_string());
+        EntityScan { policy, entity, keys, rows_max, neighbors, has_amounts, has_labels }
+    }
+
+    /// Returns the warning for a partial read, if the entity has no index.
+    pub fn index_warning(&self) -> Option<String> {
+        Some(format!(
+            "Events may be missing, because {} has no index for {}. Add this to the pack's schema.sql: {}",
+            self.policy.id.full_name,
+            self.name(),
+            self.missing_index.as_ref()?
+        ))
+    }
+
+    /// Returns the event table and key column. Policies that share both have the same events.
+    pub(crate) fn events(&self) -> (&str, &str) {
+        (&self.policy.event.table_name, &self.policy.event.names[self.path().value])
+    }
+}
+
+/// Omits the sources that have the same type and events as an earlier one.
+pub fn distinct_events(sources: &[EntitySource]) -> Vec<&EntitySource> {
+    let mut seen = BTreeSet::new();
+    sources.iter().filter(|source| seen.insert((source.name(), source.events()))).collect()
+}
+
+/// Returns the access path to an entity's rows in the policy's event table, if they are indexed.
+pub(crate) fn event_path(policy: &Policy, catalog: &Catalog, entity: usize) -> Option<HistoryPath> {
+    let event = &policy.event;
+    let key = event.column_of(policy.sources.entities.get(entity)?.value)?;
+    HistoryPath::find(catalog.table(event.table), event.table, key, event.column_of(event.time)?)
+}
+
+/// Returns the statement that indexes an entity's events, or `None` if they are indexed.
+pub fn missing_index(policy: &Policy, catalog: &Catalog, entity: usize) -> Option<String> {
+    let (event, path) = (&policy.event, &policy.sources.entities[entity]);
+    event_path(policy, catalog, entity).is_none().then(|| {
+        let (table, key, time) =
+            (event.table_name.to_lowercase(), &event.names[path.value], &event.names[event.time]);
+        format!("CREATE INDEX {table}_of_{} ON {table} ({key}, {time});", path.name)
+    })
+}
+
+/// Returns a warning for each entity without an index that rules do not use. Its only purpose is then
+/// investigation, which needs the index.
+pub fn warnings(policy: &Policy, catalog: &Catalog) -> Vec<String> {
+    let unused = policy.sources.entities.iter().enumerate().skip(1).filter(|(entity, path)| {
+        let is_read = policy.with_follow_ups().any(|rules| rules.logic.program.reads_entity(*entity));
+        policy.stores_decisions() && path.row.is_none() && path.ledgers.is_empty() && !is_read
+    });
+    let warning = |(entity, path): (usize, &EntityPath)| {
+        let index = missing_index(policy, catalog, entity)?;
+        Some(format!("entity {} has no index, so lookups can miss its older events; add {index}", path.name))
+    };
+    unused.filter_map(warning).collect()
+}

@@ -1,0 +1,252 @@
+//! The indexer's transaction, which applies label changes, folds in new decisions and repairs stale blocks.
+
+use super::{
+    blocks::{self, Block},
+    cells::{self, Cells, MINUTE_US},
+    filter::{EARLIEST_US, LATEST_US},
+    partition::{Entry, LOOKUP_WORK, Partition, Progress},
+    terms::Terms,
+    totals,
+};
+use std::ops::Range;
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::{
+        table_ids_in,
+        tables::{
+            Tables, TollgateDecisions, TollgateDecisionsRef, TollgateIndexer, TollgateRelabeled,
+            TollgateRelabeledRef, TollgateTotals, TollgateTotalsRef,
+        },
+    },
+    system_call::system_call,
+    transaction::Tx,
+};
+use tollgate_rules::{Policies, Policy, model::DecisionId, runtime::system_tables::id_of};
+use tollgate_storage::{Store, tier::Direction};
+
+/// The usual value of [`IndexStep::work`].
+pub const STEP_WORK: u32 = 2048;
+/// The number of blocks of height 0 that a full step writes.
+const BLOCKS_PER_STEP: u32 = 8;
+/// The factor by which a step may exceed its work to finish the decisions with one timestamp.
+const TIES_FACTOR: u32 = 8;
+/// The cost of updating a row of totals or a block.
+const WRITE_WORK: u32 = 32;
+
+system_call! {
+    /// Advances the index of a partition, and returns whether more remains to be done.
+    IndexStep("@IndexDecisions") -> bool {
+        /// The approximate number of decisions to read.
+        work: u32,
+    }
+}
+
+pub(super) fn step(
+    policies: &Policies,
+    tx: &mut Tx<'_>,
+    IndexStep { work }: IndexStep,
+) -> Result<bool, Abort> {
+    let (before, now_us) = (Partition::of(tx).progress(), tx.now_us());
+    let (mut progress, block_size) = (before.clone(), i64::from(work / BLOCKS_PER_STEP));
+    let mut fold = Fold::new(policies, before.clone(), Some(block_size));
+
+    let counted = EARLIEST_US..before.watermark_us;
+    let (mut applied, has_more_labels) = fold.label_changes(Partition::of(tx), counted, work / WRITE_WORK)?;
+    blocks::amend(tx, &fold.amendments)?;
+
+    let new_rest = fold.decisions(Partition::of(tx), before.watermark_us..now_us, work)?;
+    applied.extend(queued(Partition::of(tx), before.watermark_us..new_rest.unwrap_or(now_us)));
+    for (id, at_us) in applied {
+        tx.tollgate_relabeled().delete(&id, at_us)?;
+    }
+    blocks::store(tx, &fold.blocks, block_size)?;
+    totals::store_minutes(tx, &fold.cells)?;
+    if let Some(last) = fold.blocks.last() {
+        (progress.started_us, progress.watermark_us) = (before.started_us.min(now_us), last.times.end);
+    }
+
+    if new_rest.is_none() && !before.stale.is_empty() {
+        let mut repair = Fold::new(policies, before.clone(), Some(block_size));
+        let rest = repair.decisions(Partition::of(tx), before.stale.clone(), work)?;
+        blocks::store(tx, &repair.blocks, block_size)?;
+        progress.stale = rest.map_or(Progress::NONE.stale, |rest_us| rest_us..before.stale.end);
+    }
+    if progress != before {
+        save(tx, &progress)?;
+    }
+    Ok(has_more_labels || new_rest.is_some() || !progress.stale.is_empty())
+}
+
+fn save(tx: &mut Tx<'_>, progress: &Progress) -> Result<(), Abort> {
+    tx.tollgate_indexer().upsert(TollgateIndexer {
+        id: 0,
+        started_us: progress.started_us,
+        watermark_us: progress.watermark_us,
+        stale_from_us: progress.stale.start,
+        stale_to_us: progress.stale.end,
+    })?;
+    Ok(())
+}
+
+/// Returns the queued label changes of the decisions in a time range.
+fn queued(partition: Partition<'_>, times: Range<i64>) -> impl Iterator<Item = ChangeKey> {
+    partition.rows(TollgateRelabeled::ID, None, times, Direction::Forward).map(|row| {
+        let row = TollgateRelabeledRef::from(row.row());
+        (id_of(row.id()), row.at())
+    })
+}
+
+/// Notifies the indexer of an imported event, whose time can be before the watermark.
+pub fn record_import(policy: &Policy, tx: &mut Tx<'_>, at_us: i64) -> Result<(), Abort> {
+    policy.stats.record_revision();
+    let progress = Partition::of(tx).progress();
+    if at_us >= progress.watermark_us || progress.stale.contains(&at_us) {
+        return Ok(());
+    }
+    let old = if progress.stale.is_empty() { at_us..at_us } else { progress.stale.clone() };
+    save(tx, &Progress { stale: old.start.min(at_us)..old.end.max(at_us + 1), ..progress })
+}
+
+/// The changes that a part of a partition's backlog makes to its totals and blocks.
+pub(super) struct Fold<'a> {
+    policies: &'a Policies,
+    progress: Progress,
+    /// The number of decisions per block, or `None` to compute only totals.
+    block_size: Option<i64>,
+    pub(super) cells: Cells,
+    /// The time after the last decision that is counted. Unlike imports, decisions are never in the future.
+    counted_us: i64,
+    blocks: Vec<Block>,
+    /// The times and new terms of relabeled decisions.
+    amendments: Vec<(i64, Terms)>,
+}
+
+impl<'a> Fold<'a> {
+    pub(super) fn new(policies: &'a Policies, progress: Progress, block_size: Option<i64>) -> Fold<'a> {
+        Fold {
+            policies,
+            counted_us: progress.watermark_us,
+            progress,
+            block_size,
+            cells: Cells::default(),
+            blocks: vec![],
+            amendments: vec![],
+        }
+    }
+
+    /// Adds the oldest decisions in `times`. Returns the start of the remainder if `work_max` is not enough.
+    pub(super) fn decisions(
+        &mut self,
+        partition: Partition<'_>,
+        times: Range<i64>,
+        work_max: u32,
+    ) -> Result<Option<i64>, Abort> {
+        let (mut work, mut end_us) = (0, times.start);
+        let tracked_us = self.progress.started_us.max(self.progress.watermark_us);
+        for row in partition.rows(TollgateDecisions::ID, None, times, Direction::Forward) {
+            let row = TollgateDecisionsRef::from(row.row());
+            let is_tie = row.at() < end_us;
+            if work >= work_max * if is_tie { TIES_FACTOR } else { 1 } {
+                // Only imports have this many equal timestamps. They are not counted, and searches scan them.
+                self.blocks.last_mut().into_iter().for_each(|block| block.terms.is_saturated = is_tie);
+                return Ok(Some(end_us));
+            }
+            let mut entry = Entry::read(self.policies, row.decision())?;
+            let may_have_label = match entry.outline.is_imported {
+                true => self.block_size.is_some(),
+                false => row.at() < tracked_us || partition.is_relabeled(row),
+            };
+            work += if may_have_label { 1 + entry.load_label(partition.store)? } else { 1 };
+            self.cells.count(&entry, entry.is_fraud(), 1);
+            if let Some(size) = self.block_size {
+                work += if row.at() / MINUTE_US == end_us / MINUTE_US { 0 } else { LOOKUP_WORK };
+                if self.blocks.last().is_none_or(|block| block.decisions >= size && !is_tie) {
+                    self.blocks.push(Block { times: end_us..end_us, ..Block::default() });
+                }
+                let block = self.blocks.last_mut().expect("a block was added");
+                (block.times.end, block.expires_us) = (row.at() + 1, block.expires_us.max(row.expires()));
+                block.decisions += 1;
+                block.terms.add(&entry);
+            }
+            end_us = row.at() + 1;
+            self.counted_us = if entry.outline.is_imported { self.counted_us } else { end_us };
+        }
+        Ok(None)
+    }
+
+    /// Adds up to `limit` label changes of decisions that are already counted. Returns their keys,
+    /// and whether more remain.
+    pub(super) fn label_changes(
+        &mut self,
+        partition: Partition<'_>,
+        times: Range<i64>,
+        limit: u32,
+    ) -> Result<(Vec<ChangeKey>, bool), Abort> {
+        let (mut changes, mut keys) =
+            (partition.rows(TollgateRelabeled::ID, None, times, Direction::Forward), Vec::new());
+        for change in changes.by_ref().take(limit.max(1) as usize) {
+            let change = TollgateRelabeledRef::from(change.row());
+            keys.push((id_of(change.id()), change.at()));
+            let row = partition.decision(change.id());
+            let row = row.as_ref().map(|row| TollgateDecisionsRef::from(row.row()));
+            let Some(row) = row.filter(|row| row.at() == change.at()) else { continue };
+            let mut entry = Entry::read(self.policies, row.decision())?;
+            if entry.load_label(partition.store)? == 0 {
+                continue;
+            }
+            self.cells.count(&entry, change.was_fraud().map(|it| it != 0), -1);
+            self.cells.count(&entry, entry.is_fraud(), 1);
+            if self.block_size.is_some() {
+                let mut terms = Terms::default();
+                terms.add(&entry);
+                self.amendments.push((row.at(), terms));
+            }
+        }
+        Ok((keys, changes.next().is_some()))
+    }
+}
+
+/// The primary key of `TOLLGATE_RELABELED`.
+type ChangeKey = (DecisionId, i64);
+
+/// A function that makes a small change to one of the new partitions.
+pub type Change<'a> = &'a dyn Fn(&mut Tx<'_>) -> Result<(), Abort>;
+
+/// Carries the totals over to another number of partitions, whose blocks the indexer then rebuilds. `apply`
+/// must run a change in the partition with the given number.
+pub fn repartition<E: From<Abort>>(
+    policies: &Policies,
+    sources: &[&Store],
+    targets: usize,
+    mut apply: impl FnMut(usize, Change<'_>) -> Result<(), E>,
+) -> Result<(), E> {
+    let tables = &table_ids_in(sources[0].catalog());
+    let sources = Vec::from_iter(sources.iter().map(|store| Partition { store, tables }));
+    if sources.iter().all(|source| source.progress() == Progress::NONE) {
+        return Ok(());
+    }
+    let mut end_us = EARLIEST_US;
+    for (source, target) in sources.into_iter().zip((0..targets).cycle()) {
+        for width_us in totals::WIDTHS_US {
+            for row in
+                source.rows(TollgateTotals::ID, Some(width_us), EARLIEST_US..LATEST_US, Direction::Forward)
+            {
+                let cells = cells::decode(TollgateTotalsRef::from(row.row()).cells())?;
+                apply(target, &|tx| totals::store(tx, width_us, &cells))?;
+            }
+        }
+        // The new partitions mix the decisions of the old ones, so all must be counted up to the same time.
+        let mut fold = Fold::new(policies, source.progress(), None);
+        let watermark_us = fold.progress.watermark_us;
+        fold.label_changes(source, EARLIEST_US..watermark_us, u32::MAX)?;
+        let mut rest = Some(watermark_us);
+        while let Some(from_us) = rest {
+            rest = fold.decisions(source, from_us..LATEST_US, STEP_WORK)?;
+            let cells = std::mem::take(&mut fold.cells);
+            apply(target, &|tx| totals::store_minutes(tx, &cells))?;
+        }
+        end_us = end_us.max(fold.counted_us);
+    }
+    let progress = Progress { started_us: end_us, watermark_us: end_us, stale: EARLIEST_US..end_us };
+    (0..targets).try_for_each(|target| apply(target, &|tx| save(tx, &progress)))
+}

@@ -1,0 +1,141 @@
+//! Read access to one partition's decisions, their labels and the indexer's progress.
+
+use super::filter::EARLIEST_US;
+use std::ops::{Bound, Range};
+use tollgate_procedures::{
+    abort::Abort,
+    builtin::tables::{
+        TollgateDecisions, TollgateDecisionsRef, TollgateIndexer, TollgateIndexerRef, TollgateRelabeled,
+    },
+    transaction::Tx,
+};
+use tollgate_rules::{
+    Policies, Policy,
+    runtime::{
+        labels,
+        stored_decision::{DecisionOutline, StoredDecision},
+    },
+};
+use tollgate_schema::{catalog::TableId, types::Type};
+use tollgate_storage::{
+    RowCow, Store, key,
+    tier::{Direction, RowStream},
+    typed::Access,
+};
+
+/// The cost of a random read. The unit of work is the sequential read of one decision.
+pub(super) const LOOKUP_WORK: u32 = 8;
+
+/// The row of `TOLLGATE_INDEXER`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Progress {
+    /// The time from which all label changes have been queued.
+    pub(super) started_us: i64,
+    /// The time before which all decisions are counted.
+    pub(super) watermark_us: i64,
+    /// The range before the watermark in which the blocks may lack decisions.
+    pub(super) stale: Range<i64>,
+}
+
+impl Progress {
+    /// The progress before the first step.
+    pub(super) const NONE: Progress =
+        Progress { started_us: i64::MAX, watermark_us: EARLIEST_US, stale: EARLIEST_US..EARLIEST_US };
+}
+
+/// A read-only view of a partition.
+#[derive(Clone, Copy)]
+pub(super) struct Partition<'a> {
+    pub(super) store: &'a Store,
+    /// The IDs of the system tables.
+    pub(super) tables: &'a [TableId],
+}
+
+impl<'a> Partition<'a> {
+    pub(super) fn of(tx: &'a Tx<'_>) -> Partition<'a> {
+        Partition { store: tx.store(), tables: tx.tables() }
+    }
+
+    fn table(self, table: TableId) -> TableId {
+        self.tables[usize::from(table)]
+    }
+
+    pub(super) fn progress(self) -> Progress {
+        let table = Some(self.table(TollgateIndexer::ID)).filter(|table| *table != TableId::MAX);
+        let Some(row) = table.and_then(|table| self.store.scan(table).next()) else { return Progress::NONE };
+        let row = TollgateIndexerRef::from(row.row());
+        let stale = row.stale_from_us()..row.stale_to_us();
+        Progress { started_us: row.started_us(), watermark_us: row.watermark_us(), stale }
+    }
+
+    /// Streams a system table through its index, which consists of an optional `prefix` column and a time.
+    pub(super) fn rows(
+        self,
+        table: TableId,
+        prefix: Option<i64>,
+        times: Range<i64>,
+        direction: Direction,
+    ) -> RowStream<'a> {
+        if times.is_empty() || self.table(table) == TableId::MAX {
+            return Box::new(std::iter::empty());
+        }
+        let [from, to] = [times.start, times.end].map(|time_us| {
+            let mut key = Vec::with_capacity(16);
+            prefix.into_iter().chain([time_us]).for_each(|it| key::push_integer(it, Type::BigInt, &mut key));
+            key
+        });
+        let reader = self.store.reader(self.table(table));
+        reader.index_range(0, Bound::Included(&from), Bound::Excluded(&to), direction)
+    }
+
+    pub(super) fn decision(self, id: &[u8]) -> Option<RowCow<'a>> {
+        let mut key = Vec::with_capacity(32);
+        key::push_text(Some(id), &mut key);
+        self.store.reader(self.table(TollgateDecisions::ID)).get(&key)
+    }
+
+    /// Returns whether a label change of the decision is queued.
+    pub(super) fn is_relabeled(self, row: TollgateDecisionsRef<'_>) -> bool {
+        let table = self.table(TollgateRelabeled::ID);
+        self.store.count(table) > 0 && {
+            let mut key = Vec::with_capacity(32);
+            key::push_text(Some(row.id()), &mut key);
+            key::push_integer(row.at(), Type::Timestamp, &mut key);
+            self.store.find(table, &key).is_some()
+        }
+    }
+}
+
+/// A decision with the active version of its policy and its label.
+pub(super) struct Entry<'a> {
+    pub(super) outline: DecisionOutline<'a>,
+    pub(super) policy: Option<&'a Policy>,
+    pub(super) label: Option<String>,
+    bytes: &'a [u8],
+}
+
+impl<'a> Entry<'a> {
+    /// Decodes a stored decision, without reading its label.
+    pub(super) fn read(policies: &'a Policies, bytes: &'a [u8]) -> Result<Entry<'a>, Abort> {
+        let outline = DecisionOutline::read(bytes)?;
+        let policy = policies.get(&outline.pack, &outline.policy).map(|policy| &**policy);
+        Ok(Entry { outline, policy, label: None, bytes })
+    }
+
+    /// Reads the current label from the event's row, and returns the work that this took.
+    pub(super) fn load_label(&mut self, store: &Store) -> Result<u32, Abort> {
+        let Some((event, column)) = self.policy.and_then(|it| Some((&it.event, it.event.label?))) else {
+            return Ok(0);
+        };
+        let mut decision = StoredDecision::read(self.bytes)?;
+        decision.adapt_to(event);
+        let (table, row) = (store.catalog().table(event.table), labels::event_row(event, store, &decision)?);
+        self.label = row.and_then(|row| labels::label_in_row(table, row.as_ref(), column));
+        Ok(LOOKUP_WORK)
+    }
+
+    /// Returns whether the label counts as fraud, or `None` if there is no label.
+    pub(super) fn is_fraud(&self) -> Option<bool> {
+        Some(self.policy?.event.is_fraud(Some(self.label.as_deref()?)))
+    }
+}
