@@ -9,6 +9,7 @@
 
 use crate::{
     HistorySnapshot, Labels, NestedProgress, Period, Progress,
+    changes::Baseline,
     chronology::{Change, Chronology, PastDecision, SharedHistory},
     gaps::Gaps,
     import,
@@ -81,12 +82,11 @@ struct PolicyResults<'a> {
     demoted: Vec<&'a str>,
     labels: Labels,
     measurements: Measurements<'a>,
-    /// A consumer that receives the events in place of `measurements`.
-    consumer: Option<Consumer<'a>>,
     buffers: Buffers,
 }
 
-type Consumer<'c> = &'c mut dyn FnMut(&Replayed<'_>) -> Result<(), Abort>;
+/// A callback for each event in the period. It may add the event to the measurements of its policy.
+type Consumer<'c> = &'c mut dyn FnMut(&Replayed<'_>, &mut Measurements<'_>) -> Result<(), Abort>;
 
 /// A past event and its new evaluation.
 #[derive(Clone, Copy)]
@@ -158,15 +158,16 @@ impl Backtest<'_> {
         snapshot: &HistorySnapshot<'_>,
         progress: &mut dyn Progress,
     ) -> Result<BacktestResult, Abort> {
-        self.replay(snapshot, progress, None)
+        Ok(self.compare(snapshot, progress, Baseline::Recorded, false)?.0)
     }
 
-    /// Runs the backtest. `consumer` receives the events of the named policy in the order of their decisions.
+    /// Runs the backtest. If `is_ordered`, `consumer` receives the events in the order of their decisions.
     pub(crate) fn replay(
         &self,
         snapshot: &HistorySnapshot<'_>,
         progress: &mut dyn Progress,
-        consumer: Option<(&str, Consumer<'_>)>,
+        is_ordered: bool,
+        consumer: Consumer<'_>,
     ) -> Result<BacktestResult, Abort> {
         let all = self.candidate.map_or_else(|| self.active.clone(), CompiledCatalog::policies);
         let policies = policies_with_decisions(&all, self.pack)?;
@@ -174,12 +175,7 @@ impl Backtest<'_> {
         let shared = SharedHistory::new(snapshot, &policies, &self.period, progress)?;
         let mut tallies: Vec<_> =
             policies.iter().map(|policy| self.tally(policy, &snapshot.scratch)).collect();
-        let (is_ordered, mut gaps) = (consumer.is_some(), Gaps::default());
-        if let Some((name, consumer)) = consumer
-            && let Some(tally) = tallies.iter_mut().find(|tally| tally.policy.id.name == name)
-        {
-            tally.consumer = Some(consumer);
-        }
+        let mut gaps = Gaps::default();
         if !is_ordered && self.can_replay_per_partition(snapshot, &policies, &shared) {
             progress.begin("judging", Some(snapshot.decisions() as u64));
             for partition in snapshot.partitions() {
@@ -191,12 +187,12 @@ impl Backtest<'_> {
                     &mut NestedProgress(progress),
                 )?;
                 progress.advance((partition.decisions() - replay.chronology.count) as u64)?;
-                replay.run(&mut tallies, progress)?;
+                replay.run(&mut tallies, progress, consumer)?;
             }
         } else {
             let replay = self.prepare(snapshot, &shared, &mut tallies, &mut gaps, progress)?;
             progress.begin("judging", Some(replay.chronology.count as u64));
-            replay.run(&mut tallies, progress)?;
+            replay.run(&mut tallies, progress, consumer)?;
         }
         let mut result = self.result(tallies.into_iter().map(|tally| tally.measurements).collect());
         result.warnings.extend(gaps.check(self.pack, self.candidate.is_none())?);
@@ -219,7 +215,7 @@ impl Backtest<'_> {
             .map(|(rule, _)| &*policy.logic.rules[rule].name);
         let ((labels, buffers), measurements) =
             (Default::default(), Measurements::new(policy, &self.ranking, scratch));
-        PolicyResults { policy, demoted: demoted.collect(), labels, measurements, consumer: None, buffers }
+        PolicyResults { policy, demoted: demoted.collect(), labels, measurements, buffers }
     }
 
     /// Returns whether replaying each partition separately is possible and worthwhile. Each replay needs a
@@ -340,7 +336,7 @@ impl Backtest<'_> {
                 review_capacity: policy.outputs.reviews_per_day,
             });
         }
-        BacktestResult { pack: self.pack.to_string(), policies, guards, warnings }
+        BacktestResult { id: None, pack: self.pack.to_string(), policies, guards, warnings }
     }
 
     /// Returns the declines per million decisions for each rule that can be guarded.
@@ -365,7 +361,12 @@ struct Replay<'v> {
 
 impl Replay<'_> {
     /// Replays the history, and reports one progress step per decision.
-    fn run(mut self, tallies: &mut [PolicyResults<'_>], progress: &mut dyn Progress) -> Result<(), Abort> {
+    fn run(
+        mut self,
+        tallies: &mut [PolicyResults<'_>],
+        progress: &mut dyn Progress,
+        consumer: Consumer<'_>,
+    ) -> Result<(), Abort> {
         let chronology @ Chronology { changes, end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
         let (mut changes, mut labels) =
@@ -391,9 +392,9 @@ impl Replay<'_> {
                     }
                 }
                 let tally = &mut tallies[decision.policy()];
-                self.sandbox.decide(decision, tally, &self.historical, &labels).map_err(|error| {
-                    Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id())))
-                })?;
+                self.sandbox.decide(decision, tally, &self.historical, &labels, consumer).map_err(
+                    |error| Abort::user(format!("cannot replay decision {}: {error}", hex(&decision.id()))),
+                )?;
             }
         }
         progress.advance(left as u64)
@@ -552,6 +553,7 @@ impl Sandbox {
         tally: &mut PolicyResults<'_>,
         historical: &FxHashMap<Ruleset, Vec<Policy>>,
         labels: &LabelReplay<'_>,
+        consumer: Consumer<'_>,
     ) -> Result<(), Abort> {
         let mut decided = IdentifiedDecision {
             id: past_decision.id(),
@@ -588,10 +590,8 @@ impl Sandbox {
             let label = tally.labels.get(id, &event[policy.home()]);
             let label = label.as_deref();
             let replayed = Replayed { policy, id, decision, label, evaluation: &evaluation, observations };
-            match &mut tally.consumer {
-                _ if !past_decision.is_in_period() => {}
-                Some(consumer) => consumer(&replayed)?,
-                None => tally.measurements.record(&replayed),
+            if past_decision.is_in_period() {
+                consumer(&replayed, &mut tally.measurements)?;
             }
             decision.extras.computed = policy.logic.computed_values(event, at_us, observations)?;
             if past_decision.is_in_period() {

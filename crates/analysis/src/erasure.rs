@@ -5,14 +5,17 @@ use crate::{HistorySnapshot, Progress};
 use bytes::Bytes;
 use rustc_hash::FxHashSet;
 use std::collections::{BTreeMap, BTreeSet};
+use tollgate_casework::webhooks::payload::EventType;
 use tollgate_procedures::{
     abort::Abort,
     builtin::{
         exports,
         tables::{
-            TollgateAudit, TollgateAuditRef, TollgateDecisions, TollgateDecisionsRef, TollgateFormerEntries,
+            TollgateAudit, TollgateAuditRef, TollgateComments, TollgateCommentsRef, TollgateDecisions,
+            TollgateDecisionsRef, TollgateDeliveries, TollgateDeliveriesRef, TollgateFormerEntries,
             TollgateFormerEntriesRef, TollgateLabels, TollgateLedgers, TollgateLedgersRef, TollgateLists,
-            TollgateListsRef, TollgateReviews, TollgateSessions, TollgateSessionsRef, TollgateTimers,
+            TollgateListsRef, TollgateRelabeled, TollgateReviews, TollgateSessions, TollgateSessionsRef,
+            TollgateTimers,
         },
     },
     system_call::{message, system_call},
@@ -23,7 +26,7 @@ use tollgate_rules::{
     compile::reason_templates,
     model::{DecisionId, EntityPath, ListUse, SystemTables, text_of},
     parse_id,
-    runtime::{decision_ids, lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
+    runtime::{cases, decision_ids, lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
 };
 use tollgate_schema::{
     catalog::{GroupExpr, PackDef, TableDef, TableId, TableKind},
@@ -194,6 +197,8 @@ pub fn search(
         )?;
         search.ledgers(policies, pack, &paths, &ids)?;
         search.replies(&paths, &ids)?;
+        search.notifications(&pack.name, entity, &ids)?;
+        search.comments(pack, entity)?;
         search.decisions(&decisions)?;
         search.audit_log()?;
         matches = search.matches;
@@ -368,6 +373,26 @@ impl Search<'_, '_> {
         })
     }
 
+    /// Searches the built-in streams and the undelivered webhook messages.
+    fn notifications(&mut self, pack: &str, entity: &str, ids: &DecisionIds) -> Result<(), Abort> {
+        let (key, word, catalog) = (self.key.clone(), self.word.clone(), self.snapshot.catalog());
+        let is_match = |body: &str| {
+            let data = &serde_json::from_str::<serde_json::Value>(body).unwrap_or_default()["data"];
+            let is_subject = data["entity"] == entity && data["entity_key"] == key;
+            // Another customer's decision can have the same ID.
+            let id = data["decision_id"].as_str().and_then(parse_id).filter(|_| data["entity"] != entity);
+            id.is_some_and(|id| ids.contains(&id))
+                || data["pack"] == pack && (is_subject || mentions(data["reasons"].as_str(), word.as_deref()))
+        };
+        for event in EventType::ALL {
+            let Some(stream) = catalog.find(event.stream()) else { return Ok(()) };
+            self.table(stream, |row| is_match(&event.render(0, row).1))?;
+        }
+        self.table(self.snapshot.tables.table_id(TollgateDeliveries::ID), |row| {
+            is_match(TollgateDeliveriesRef::from(row).payload())
+        })
+    }
+
     /// Searches the responses that are cached for idempotency keys.
     fn replies(&mut self, paths: &[(&Policy, &EntityPath)], ids: &DecisionIds) -> Result<(), Abort> {
         let key = self.key.clone();
@@ -380,12 +405,31 @@ impl Search<'_, '_> {
         })
     }
 
+    /// Searches for comments on the subject, and for those that mention it. A case is deleted with its last
+    /// review, along with its comments.
+    fn comments(&mut self, pack: &PackDef, entity: &str) -> Result<(), Abort> {
+        let subject = tollgate_casework::comments::entity_subject(entity, &self.key);
+        let word = self.word.clone().filter(|word| word.len() >= WORD_BYTES_MIN);
+        self.table(self.snapshot.tables.table_id(TollgateComments::ID), |row| {
+            let row = TollgateCommentsRef::from(row);
+            let is_comment = row.kind() == tollgate_casework::comments::CommentKind::Comment as i8;
+            let is_in_scope = is_comment && (row.pack().is_empty() || row.pack() == pack.name);
+            row.subject() == subject || is_in_scope && mentions(Some(row.body()), word.as_deref())
+        })
+    }
+
     /// Collects the decisions with their labels, timers and reviews.
     fn decisions(&mut self, decisions: &DecisionLocations) -> Result<(), Abort> {
         if decisions.is_empty() {
             return Ok(());
         }
-        for table in [TollgateLabels::ID, TollgateTimers::ID, TollgateReviews::ID, TollgateDecisions::ID] {
+        for table in [
+            TollgateLabels::ID,
+            TollgateRelabeled::ID,
+            TollgateTimers::ID,
+            TollgateReviews::ID,
+            TollgateDecisions::ID,
+        ] {
             // The decision ID is the first column of all these tables.
             self.table_by_partition(self.snapshot.tables.table_id(table), |partition, row| {
                 row.tail_value(0).is_some_and(|id| decisions.contains(&(partition, id_of(id))))
@@ -484,12 +528,15 @@ fn is_key(value: &Value, key: &str) -> bool {
 }
 
 pub(crate) fn erase(tx: &mut MultiTx<'_>, call: Erase) -> Result<(), Abort> {
+    let now_us = tx.now_us();
     for (partition, store) in (0..).zip(tx.stores()) {
         check_schema(store, call.fingerprint)?;
         for matched in
             call.matches.iter().filter(|matched| matched.partition.is_none_or(|its| its == partition))
         {
-            dynamic::delete_row(store, matched.table, RowRef { fixed: &matched.fixed, tail: &matched.tail })?;
+            let row = RowRef { fixed: &matched.fixed, tail: &matched.tail };
+            cases::before_delete(store, matched.table, [row], now_us)?;
+            dynamic::delete_row(store, matched.table, row)?;
         }
     }
     let tables = SystemTables::new(tx.stores()[0].catalog());
@@ -509,6 +556,7 @@ pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -
         let exporters = call.exporters.iter().filter(|exporter| exporter.stream == *name);
         let positions =
             exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
+        let positions = positions.chain(exports::slowest_webhook(store, name));
         let (first_offset, before) = (positions.fold(offset + 1, u64::min), store.stream_bounds(stream).0);
         store.trim_stream(stream, first_offset);
         rows += first_offset.saturating_sub(before);

@@ -7,6 +7,7 @@
 use crate::mapping::{ColumnMapping, PastEvent, is_read};
 use bytes::Bytes;
 use std::{borrow::Cow, fmt::Write as _};
+use tollgate_casework::search::indexer;
 use tollgate_cel::{NoData, budget};
 use tollgate_procedures::{
     abort::Abort,
@@ -291,6 +292,7 @@ fn import_event(
     decision.extras.labels.extend(label.map(|(_, record)| record));
     policy.sources.system_tables.insert_decision(store, &id, &decision, expires_us)?;
     decision_ids::record(policy, partitions, home, &id, &decision)?;
+    indexer::record_import(policy, &mut partitions.at(home), decision.decided_us)?;
     let status = if loaded.is_some() { RowStatus::Adopted } else { RowStatus::Imported };
     Ok(RowResult { status, is_labeled: event.label.is_some(), error: None })
 }

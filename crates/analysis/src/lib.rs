@@ -1,6 +1,6 @@
 //! Analyses of a pack's full history. They run on read snapshots and do not block decisions.
 //!
-//! - [`backtest`] replays past events with different rules.
+//! - [`backtest`] replays past events with different rules, and [`changes`] lists the decisions that differ.
 //! - [`report`] measures the fraud that the rules caught and missed.
 //! - [`import`] stores historical events for backtests.
 //! - [`training`] exports features and labels.
@@ -11,6 +11,7 @@
 //! them inside [`DiskError::catch`](tollgate_storage::tier::DiskError::catch).
 
 pub mod backtest;
+pub mod changes;
 mod chronology;
 pub mod erasure;
 mod gaps;

@@ -2,8 +2,8 @@
 
 use crate::ranking::{ScoredEvent, UNSCORED};
 use crate::results::{
-    ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, PolicyPerformance, RulePerformance,
-    RulesetComparison,
+    ActionChange, DetectionMetrics, ExampleEvent, LabelTotal, OutcomePerformance, PolicyPerformance,
+    RulePerformance, RulesetComparison,
 };
 use rustc_hash::{FxBuildHasher, FxHashMap, FxHashSet};
 use std::{borrow::Cow, collections::BTreeMap, hash::BuildHasher};
@@ -11,7 +11,7 @@ use tollgate_casework::{explanation::numeric, responses::Numeric};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::{
     Policy, hex,
-    model::{DecisionId, iso, text_of},
+    model::{DecisionId, iso, outcome_name, text_of},
     runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{
@@ -151,6 +151,8 @@ pub(crate) struct RuleMetrics {
 pub(crate) struct Scorecard {
     all: FraudTotals,
     declined: FraudTotals,
+    /// The totals of each outcome by currency code, which is empty if the policy declares none.
+    outcomes: BTreeMap<String, [FraudTotals; Outcome::ALL.len()]>,
     reviews: u64,
     /// The days that had events.
     days: FxHashSet<i64>,
@@ -171,6 +173,11 @@ impl Scorecard {
         let (first_us, last_us) = self.times_us.unwrap_or((at_us, at_us));
         self.times_us = Some((first_us.min(at_us), last_us.max(at_us)));
         self.all.add(sample);
+        let currency = sample.policy.event.currency_of(&sample.decision.event).unwrap_or_default();
+        match self.outcomes.get_mut(&*currency) {
+            Some(totals) => totals[outcome as usize].add(sample),
+            None => self.outcomes.entry(currency.into_owned()).or_default()[outcome as usize].add(sample),
+        }
         self.reviews += u64::from(outcome == Outcome::Review);
         if outcome != Outcome::Accept {
             self.declined.add(sample);
@@ -226,6 +233,16 @@ impl Scorecard {
                 rule: name.clone(),
                 frauds_alone: rule.unique_catches,
             });
+        let outcomes = self.outcomes.iter().flat_map(|(currency, totals)| {
+            Outcome::ALL.into_iter().zip(totals).map(move |(outcome, totals)| OutcomePerformance {
+                outcome: outcome_name(outcome).to_owned(),
+                currency: (!currency.is_empty()).then(|| currency.clone()),
+                decisions: totals.all.events,
+                money: totals.all.money(),
+                frauds: totals.frauds.events,
+                fraud_money: totals.frauds.money(),
+            })
+        });
         let (first_us, last_us) = self.times_us.unzip();
         PolicyPerformance {
             from: first_us.map(iso),
@@ -234,6 +251,7 @@ impl Scorecard {
             frauds: self.frauds(),
             fraud_money: self.all.frauds.money(),
             declined: self.declined.metrics(self.all),
+            outcomes: outcomes.filter(|totals| totals.decisions > 0).collect(),
             reviews_a_day: (self.reviews as f64 / self.period_days() * 10.0).round() / 10.0,
             rules: rules.collect(),
             missed: self.missed.to_vec(),

@@ -41,6 +41,8 @@ pub struct ScorePerformance {
     pub days: Vec<DailyPrecision>,
     /// The effect of flagging the events at or above selected scores, highest score first.
     pub thresholds: Vec<ThresholdMetrics>,
+    /// Like `thresholds`, but for every score if there are at most 101, or else for up to a few hundred.
+    pub threshold_curve: Vec<ThresholdMetrics>,
     /// Points of the precision-recall and ROC curves, highest score first.
     pub curve: Vec<CurvePoint>,
 }
@@ -221,6 +223,7 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
         precision_at_k: mean(|day| day.precision_at_k),
         entity_precision_at_k: mean(|day| day.entity_precision_at_k),
         thresholds: thresholds(events, &all, period_days.min(days.len() as f64)),
+        threshold_curve: threshold_curve(events, &all, period_days.min(days.len() as f64)),
         curve: curve(events, &all),
         days,
     }
@@ -262,7 +265,25 @@ fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetri
         let is_reached = |target| (above.flagged()..cutoff.flagged()).contains(target);
         cutoff.score != UNSCORED && (has_few_scores || targets.iter().any(is_reached))
     };
-    let rows = cutoffs(events).filter(is_selected).map(|(_, cutoff)| ThresholdMetrics {
+    cutoffs(events).filter(is_selected).map(|(_, cutoff)| threshold_metrics(&cutoff, all, days)).collect()
+}
+
+fn threshold_curve(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
+    let scored = || cutoffs(events).map(|(_, cutoff)| cutoff).filter(|cutoff| cutoff.score != UNSCORED);
+    let (has_few_scores, mut points) = (scored().nth(101).is_none(), Vec::<ThresholdMetrics>::new());
+    let mut remaining = scored().peekable();
+    while let Some(cutoff) = remaining.next() {
+        // Geometric steps give the most detail at high scores, where thresholds are set.
+        let is_distant = points.last().is_none_or(|last| cutoff.flagged() > last.flagged + last.flagged / 20);
+        if has_few_scores || is_distant || remaining.peek().is_none() {
+            points.push(threshold_metrics(&cutoff, all, days));
+        }
+    }
+    points
+}
+
+fn threshold_metrics(cutoff: &Cutoff, all: &Cutoff, days: f64) -> ThresholdMetrics {
+    ThresholdMetrics {
         threshold: cutoff.score,
         flagged: cutoff.flagged(),
         flagged_per_day: (cutoff.flagged() as f64 / days * 10.0).round() / 10.0,
@@ -272,8 +293,7 @@ fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetri
         fraud_money: round(cutoff.fraud_money),
         missed_money: round(all.fraud_money - cutoff.fraud_money),
         genuine_money: round(cutoff.genuine_money),
-    });
-    rows.collect()
+    }
 }
 
 fn curve(events: Ranked<'_>, all: &Cutoff) -> Vec<CurvePoint> {
@@ -319,6 +339,18 @@ mod tests {
         let [_, last] = &result.thresholds[..] else { panic!("{result:?}") };
         assert_eq!((last.threshold, last.flagged_per_day, last.recall), (-5.0, 1.0, Some(0.5)));
         assert_eq!([last.fraud_money, last.missed_money, last.genuine_money], [10.0; 3]);
+    }
+
+    #[test]
+    fn the_threshold_curve_has_every_decision_score_but_is_bounded() {
+        let curve = |count| {
+            run(&Vec::from_iter((0..count).map(|n: i32| (0, 1, n.into(), n >= 90))), 1).threshold_curve
+        };
+        let (few, many) = (curve(101), curve(500));
+        assert!(few.iter().map(|point| point.flagged).eq(1..=101));
+        assert_eq!((few[21].threshold, few[21].precision, few[21].recall), (79.0, 0.5, Some(1.0)));
+        assert!((50..100).contains(&many.len()), "{}", many.len());
+        assert_eq!((many[0].flagged, many[many.len() - 1].flagged), (1, 500));
     }
 
     #[test]

@@ -9,6 +9,9 @@ use utoipa::ToSchema;
 /// The result of a backtest.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct BacktestResult {
+    /// The ID for listing the changed decisions. Present only if they were stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub id: Option<String>,
     pub pack: String,
     pub policies: Vec<PolicyBacktest>,
     /// The expected declines per million decisions, by policy and rule. Pass this as `guard.rules` when you
@@ -107,11 +110,28 @@ pub struct PolicyPerformance {
     pub fraud_money: Option<Numeric>,
     /// The metrics of all events that were not accepted.
     pub declined: DetectionMetrics,
+    /// The totals by outcome and currency. The other amounts are meaningful only if there is one currency.
+    pub outcomes: Vec<OutcomePerformance>,
     /// The average number of reviews per day.
     pub reviews_a_day: f64,
     pub rules: Vec<RulePerformance>,
     /// The earliest fraudulent events that were accepted.
     pub missed: Vec<ExampleEvent>,
+}
+
+/// The events with one outcome and currency.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct OutcomePerformance {
+    pub outcome: String,
+    /// The currency, or null if the policy declares none.
+    pub currency: Option<String>,
+    pub decisions: u64,
+    /// The total amount, or null on overflow.
+    pub money: Option<Numeric>,
+    /// The number of events labeled as fraud.
+    pub frauds: u64,
+    /// Their total amount, or null on overflow.
+    pub fraud_money: Option<Numeric>,
 }
 
 /// The fraud detection metrics of a set of matched events.

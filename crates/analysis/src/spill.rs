@@ -141,6 +141,14 @@ impl<const N: usize> Sorter<N> {
         buffer.values.clear();
     }
 
+    /// Moves all entries to a tree that other threads can read. Returns `None` if there are none.
+    pub(crate) fn into_view(mut self) -> Option<Arc<dyn DiskView>> {
+        if !self.buffer.entries.is_empty() {
+            self.spill();
+        }
+        self.tree.map(|mut tree| or_raise(tree.view()))
+    }
+
     pub(crate) fn finish(mut self) -> Sorted<N> {
         if self.tree.is_some() {
             self.spill();

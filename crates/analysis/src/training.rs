@@ -183,8 +183,11 @@ impl HistoryExport<'_> {
             ranking: Default::default(),
             period,
         };
-        let mut warnings =
-            backtest.replay(snapshot, progress, Some((&policy.id.name, &mut export)))?.warnings;
+        let mut warnings = backtest
+            .replay(snapshot, progress, true, &mut |event, _| {
+                if event.policy.id.name == policy.id.name { export(event) } else { Ok(()) }
+            })?
+            .warnings;
         if let Some(since) = complete_us.filter(|_| incomplete > 0).map(iso) {
             warnings.push(format!(
                 "the windows of {incomplete} events reach back to rows that may have expired; events since \

@@ -7,12 +7,14 @@
 //!
 //! This crate performs no I/O and reads no clock.
 
+pub mod drafts;
 pub mod pack_tests;
 pub mod privileges;
 pub mod registry;
 pub mod schema_change;
 pub mod seed_rows;
 pub mod stored_models;
+pub mod stored_tests;
 pub mod testing;
 
 pub use registry::{Registry, SharedRegistry};

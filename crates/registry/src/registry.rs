@@ -227,8 +227,11 @@ impl Registry {
         let system_procedures = loaders::procedures()
             .into_iter()
             .chain(builtin::procedures())
+            .chain(crate::drafts::procedures())
+            .chain(crate::stored_tests::procedures())
             .chain(crate::stored_models::procedures())
             .chain(tollgate_casework::decisions::procedures())
+            .chain(tollgate_casework::webhooks::procedures())
             .chain(tollgate_rules::system_procedures());
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
@@ -566,6 +569,7 @@ impl Registry {
         let histories = tollgate_casework::histories::procedures(&self.policies, self.event_readers.clone());
         let of_policies = tollgate_rules::policy_procedures(&self.policies)
             .into_iter()
+            .chain(tollgate_casework::search::procedures(&self.policies))
             .chain(tollgate_casework::policy_procedures(&self.policies));
         let of_policies = of_policies.chain([tollgate_analysis::import::procedure(&self.policies)]);
         for procedure in of_policies.chain(tollgate_analysis::system_procedures()).chain(histories) {

@@ -171,7 +171,7 @@ impl StoredModel {
 }
 
 /// Returns the rows of a system table, or nothing if it does not exist yet.
-fn rows<'s>(store: &'s Store, table: &str) -> impl Iterator<Item = RowRef<'s>> {
+pub(crate) fn rows<'s>(store: &'s Store, table: &str) -> impl Iterator<Item = RowRef<'s>> {
     store.catalog().find(table).into_iter().flat_map(|table| store.scan(table)).filter_map(|row| match row {
         RowCow::Stored(row) => Some(row),
         RowCow::Computed(_) => None,

@@ -220,14 +220,28 @@ impl Database {
 
     /// Calls a multi-partition system procedure.
     pub fn call_system<C: SystemCall>(&mut self, call: &C) -> Result<C::Answer, Abort> {
+        self.run_system(call, 0..self.stores.len())
+    }
+
+    /// Calls a single-partition system procedure in the given partition (0 to 3).
+    pub fn call_system_in<C: SystemCall>(&mut self, partition: usize, call: &C) -> Result<C::Answer, Abort> {
+        self.run_system(call, partition..partition + 1)
+    }
+
+    /// Returns the store of each partition.
+    pub fn stores_mut(&mut self) -> &mut [Store] {
+        &mut self.stores
+    }
+
+    fn run_system<C: SystemCall>(&mut self, call: &C, partitions: Range<usize>) -> Result<C::Answer, Abort> {
         let mut parameters = Vec::new();
         call.write(&mut parameters);
-        let answer = self.run_bytes(self.find(C::NAME), &parameters, 0..self.stores.len())?;
+        let answer = self.run_bytes(self.find(C::NAME), &parameters, partitions)?;
         Ok(Message::read(&mut answer[size_of::<i32>()..].into()).expect("valid response"))
     }
 
     /// Returns the timestamp of the next call.
-    pub(crate) fn next_us(&self) -> i64 {
+    pub fn next_us(&self) -> i64 {
         self.now_us.max(self.last_us + 1)
     }
 

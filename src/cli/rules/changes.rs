@@ -4,7 +4,7 @@ use super::{
     api::{Api, Attribution, cell, items, path, table},
     models, pull, replay, reports,
 };
-use crate::cli::{options, time};
+use crate::cli::{explain::version_suffix, options, time};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
@@ -20,7 +20,13 @@ use tollgate_sys::clock;
 #[derive(Subcommand)]
 pub(super) enum Change {
     /// Compare a local pack with the deployed version
-    Diff(LocalPack),
+    Diff {
+        #[command(flatten)]
+        local: LocalPack,
+        /// Version number or ruleset to compare with, instead of the active one
+        #[arg(long, value_name = "VERSION")]
+        against: Option<String>,
+    },
     /// Evaluate a local pack against past events and show which decisions would change
     ///
     /// Uses a server's history, or with `--events` runs on files without a server. Exits with code 1 if any
@@ -58,8 +64,8 @@ pub(super) enum Change {
     Rollback {
         #[command(flatten)]
         pack: Pack,
-        /// Ruleset to roll back to, as listed by `rules history`
-        #[arg(long, value_name = "RULESET")]
+        /// Version number or ruleset to roll back to, as listed by `rules history`
+        #[arg(long, value_name = "VERSION")]
         to: Option<String>,
         #[command(flatten)]
         attribution: Attribution,
@@ -167,7 +173,10 @@ fn attribution_body(attribution: &Attribution) -> Json {
 impl Change {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
-            Change::Diff(local) => local.api.print(&local.post(&["diff"], json!({}))?, differences),
+            Change::Diff { local, against } => {
+                let body = against.map_or(json!({}), |against| json!({ "against": against }));
+                local.api.print(&local.post(&["diff"], body)?, differences)
+            }
             Change::Backtest(backtest) => backtest.run(),
             Change::Export(export) => export.run(),
             Change::Verify { pack, period } => {
@@ -202,7 +211,7 @@ impl Change {
             Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |response| {
                 table(
                     items(&response["history"]),
-                    &["at", "kind", "ruleset", "author", "terms/command", "note"],
+                    &["at", "kind", ">version", "ruleset", "author", "terms/command", "note"],
                 ) + &guards(response)
             }),
             Change::Report { pack, period, options } => {
@@ -265,7 +274,7 @@ fn deployment_text(response: &Json) -> String {
         Some(before) => format!("is active, replacing {before}"),
         None => "is active".to_string(),
     };
-    format!("{pack}: ruleset {ruleset} {state}\n{}", guards(response))
+    format!("{pack}: ruleset {ruleset}{} {state}\n{}", version_suffix(response), guards(response))
 }
 
 fn guards(response: &Json) -> String {

@@ -4,7 +4,7 @@ use super::{
     api::{Api, cell, items, path},
     models,
 };
-use crate::cli::options;
+use crate::cli::{explain::version_suffix, options};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use serde::Deserialize;
@@ -90,6 +90,9 @@ pub(super) struct Pull {
     /// Replace files that changed both locally and on the server, saving your version as FILE.orig
     #[arg(long)]
     force: bool,
+    /// Version number or ruleset to pull, instead of the active one
+    #[arg(long, value_name = "VERSION")]
+    ruleset: Option<String>,
     #[command(flatten)]
     api: Api,
 }
@@ -126,8 +129,12 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
 impl Pull {
     pub(super) fn run(self) -> Result<ExitCode> {
         let name = packs::name_of(&self.directory.canonicalize().unwrap_or_else(|_| self.directory.clone()));
-        let response =
-            self.api.post(&path(&["packs", &name, "pull"]), &json!({ "bases": bases(&self.directory)? }))?;
+        let mut body = json!({ "bases": bases(&self.directory)? });
+        if let Some(ruleset) = &self.ruleset {
+            body["ruleset"] = json!(ruleset);
+        }
+        let response = self.api.post(&path(&["packs", &name, "pull"]), &body)?;
+        let version = response["version"].clone();
         let Deployed { pack, ruleset, files, base_files } = serde_json::from_value(response)?;
         let (remote, skipped) = decode(files)?;
         for name in skipped {
@@ -135,9 +142,10 @@ impl Pull {
         }
         let changes = self.update(&decode(base_files)?.0, &remote)?;
         record_base(&self.directory, &ruleset)?;
-        self.api.print(&json!({ "pack": pack, "ruleset": ruleset, "changes": changes }), |result| {
+        let result = json!({ "pack": pack, "ruleset": ruleset, "version": version, "changes": changes });
+        self.api.print(&result, |result| {
             let changes: String = items(&result["changes"]).iter().map(|line| cell(line) + "\n").collect();
-            format!("{changes}{pack}: pulled ruleset {ruleset}")
+            format!("{changes}{pack}: pulled ruleset {ruleset}{}", version_suffix(result))
         })
     }
 

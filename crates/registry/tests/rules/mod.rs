@@ -2,6 +2,7 @@
 //! checks.
 
 mod budget;
+mod cases;
 mod copies;
 mod edge_cases;
 mod erasure;
@@ -19,6 +20,7 @@ mod operations;
 mod recovery;
 mod registry;
 mod scan_limit;
+mod search;
 mod shapes;
 mod shared_lists;
 mod verdicts;
@@ -67,7 +69,7 @@ fn database(name: &str) -> Database {
 
 #[test]
 fn bundled_pack_test_cases_pass() {
-    for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue"] {
+    for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue", "shop"] {
         let outcomes = {
             let (pack, registry) = (pack(name), Registry::new());
             let (registry, found) = check_pack(&registry, &pack).unwrap();

@@ -5,7 +5,7 @@ use super::pack;
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use serde_json::{Value as Json, json};
 use tollgate_analysis::{HistorySnapshot, Progress, backtest::Backtest, report};
-use tollgate_casework::{explanation, links::LinksFind, reviews::ReviewWork};
+use tollgate_casework::{explanation, reviews::ReviewWork};
 use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack, schema_change::SchemaChange, testing::Database};
 use tollgate_rules::{
@@ -593,23 +593,6 @@ fn a_review_has_one_reviewer_and_its_verdict_is_a_label() {
     assert_eq!([0, 1].map(|reviewer| report["reviews"]["reviewers"][reviewer]["overturned"].clone()), [0, 1]);
     assert_eq!(report["idle_rules"], json!(["over_limit", "burst"]));
     assert_eq!(report["later_rules"], json!(["crowded_device", "gave_up"]));
-}
-
-#[test]
-fn links_are_followed_to_a_depth_of_two() {
-    let mut harness = Harness::new(&wallet_with(&[]));
-    for pair in ["a1", "b1", "b2", "c2", "c3", "d3", "e4"] {
-        harness.spend(&pair[..1], pair, 1, &pair[1..]);
-    }
-    let [entity, key, via] = ["wallet", "a", "device"].map(str::to_string);
-    let links = json!([{ "key": "b", "shares": "1", "with": "a", "depth": 1 }, { "key": "c", "shares": "2", "with": "b", "depth": 2 }]);
-    assert_eq!(
-        harness
-            .0
-            .call_system(&LinksFind { policy: spends(), entity, key, via, depth: 2 })
-            .map(|found| json!(found)),
-        Ok(json!({ "links": links, "complete": true }))
-    );
 }
 
 #[test]

@@ -1,29 +1,24 @@
 //! `tollgate rules new`, which generates a pack from a file of past events.
-//!
-//! The first scan of the file builds a `profile` of each column, from which `roles` and `design` derive the
-//! event table. The second scan measures `thresholds` for the `starter` rules. `render` produces the files.
 
-mod design;
-mod names;
-mod profile;
-mod render;
-mod roles;
-mod starter;
 #[cfg(test)]
 mod tests;
-mod thresholds;
 
 use crate::cli::{
+    load::DataFile,
     options,
     output::{Grid, counted, grouped, print_line, print_warning, program},
 };
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
-use design::Design;
-use std::{fs, io::Write, path::PathBuf, process::ExitCode};
+use std::{
+    fs,
+    io::Write,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
+use tollgate_authoring::scaffold::{self, FileProfile, Generated, PackOptions, Row, Source};
 use tollgate_config::packs;
-use tollgate_registry::{Registry, registry::check_pack};
-use tollgate_schema::catalog::PackDef;
+use tollgate_schema::types::Type;
 
 #[derive(Args)]
 pub(super) struct Scaffold {
@@ -43,14 +38,23 @@ pub(super) struct Scaffold {
     #[arg(long, value_name = "FORMAT")]
     time_format: Option<String>,
     /// Unit of a time column that counts from an arbitrary start, such as 1h
-    #[arg(long, value_name = "DURATION", value_parser = duration_us, conflicts_with = "time_format")]
-    time_unit: Option<i64>,
+    #[arg(long, value_name = "DURATION", conflicts_with = "time_format")]
+    time_unit: Option<String>,
     /// Column that identifies a customer, card or other entity (repeatable); the first partitions the table
     #[arg(long, value_name = "COLUMN")]
     entity: Vec<String>,
     /// Column with the amount, or `none`
     #[arg(long, value_name = "COLUMN")]
     amount: Option<String>,
+    /// Currency of all amounts, such as USD
+    #[arg(long, value_name = "CODE")]
+    currency: Option<String>,
+    /// Column with the currency of each amount, or `none`
+    #[arg(long, value_name = "COLUMN", conflicts_with = "currency")]
+    currency_column: Option<String>,
+    /// Amounts are in the currency's minor unit, such as cents
+    #[arg(long)]
+    minor_units: bool,
     /// Column with the label, or `none`
     #[arg(long, value_name = "COLUMN", alias = "label-column")]
     label: Option<String>,
@@ -58,22 +62,44 @@ pub(super) struct Scaffold {
     #[arg(long, value_name = "VALUE", allow_negative_numbers = true)]
     fraud: Vec<String>,
     /// Time from an event until its label became known; 7d if the file has no label times
-    #[arg(long, value_name = "DURATION", value_parser = duration_us, conflicts_with = "label_time")]
-    label_delay: Option<i64>,
+    #[arg(long, value_name = "DURATION", conflicts_with = "label_time")]
+    label_delay: Option<String>,
     /// Column with the time at which the label became known
     #[arg(long, value_name = "COLUMN")]
     label_time: Option<String>,
 }
 
-fn duration_us(text: &str) -> Result<i64, String> {
-    let valid = 0..=3650 * tollgate_schema::timestamp::MICROS_PER_DAY;
-    let micros = tollgate_cel::span_us(text)?;
-    if valid.contains(&micros) { Ok(micros) } else { Err("use a duration from 0s to 3650d".to_owned()) }
+/// A file that is reopened for each scan.
+struct FileSource<'a> {
+    path: &'a Path,
+    header: DataFile,
+}
+
+impl Source for FileSource<'_> {
+    fn headers(&self) -> &[String] {
+        &self.header.headers
+    }
+
+    fn types(&self) -> Option<&[Type]> {
+        self.header.types.as_deref()
+    }
+
+    fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
+        let (mut data, mut malformed) = (DataFile::open(self.path)?, 0);
+        while data.advance()? {
+            if data.malformed().is_some() {
+                malformed += 1;
+            } else if !visit(&|index| data.cell(index)) {
+                break;
+            }
+        }
+        Ok(malformed)
+    }
 }
 
 impl Scaffold {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let (pack, design) = self.generate()?;
+        let Generated { pack, options, rows, warnings } = self.generate()?;
         let (directory, file) = (self.directory.display(), self.from.display());
         fs::create_dir_all(&self.directory).with_context(|| format!("cannot create {directory}"))?;
         for (name, text) in &pack.files {
@@ -82,12 +108,12 @@ impl Scaffold {
             written.with_context(|| format!("cannot write {}", path.display()))?;
         }
         let mut grid = Grid::new(&["option", "value", "source"]);
-        for (option, value, is_given) in self.choices(&design) {
+        for (option, value, is_given) in self.choices(options) {
             grid.row(vec![format!("--{option}"), value, if is_given { "given" } else { "guessed" }.into()]);
         }
-        let rows = counted(grouped(design.file.rows), "row");
+        let rows = counted(grouped(rows), "row");
         print_line(&format!("Created {directory} from {rows} of {file}.\n\n{}", grid.render().trim_end()))?;
-        design.warnings.iter().for_each(|warning| print_warning(warning));
+        warnings.iter().for_each(|warning| print_warning(warning));
         let (program, name) = (program(), &pack.name);
         let [directory, file] = [directory, file].map(|path| match path.to_string() {
             path if path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) => path,
@@ -103,7 +129,7 @@ impl Scaffold {
     }
 
     /// Builds and checks the pack without writing anything.
-    fn generate(&self) -> Result<(PackDef, Design)> {
+    fn generate(&self) -> Result<Generated> {
         let directory = &self.directory;
         let is_free = fs::read_dir(directory).map_or(!directory.exists(), |mut all| all.next().is_none());
         ensure!(is_free, "{} already exists; specify a new or empty directory", directory.display());
@@ -113,41 +139,55 @@ impl Scaffold {
             "invalid pack name {name:?}; start with a letter, and use only letters, digits, - and _"
         );
         ensure!(self.from.is_file(), "{} is not a file; specify a CSV or Parquet file", self.from.display());
-        let file = profile::FileProfile::read(&self.from, self.time_format.as_deref())?;
-        let roles = roles::Roles::find(self, &file)?;
-        let mut design = Design::new(file, roles);
-        let thresholds = thresholds::Thresholds::measure(&self.from, &mut design)?;
-        let starter = starter::Starter::new(&design, &thresholds);
-        ensure!(!starter.rules.is_empty(), "no starter rule fits these columns; pass --amount or --entity");
-        let pack = PackDef { files: render::files(&name, &design, &starter)?, name };
-        let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
-            let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n");
-            anyhow!("cannot generate a valid pack from {}:\n{errors}", self.from.display())
-        })?;
-        design.warnings.extend(warnings.iter().map(ToString::to_string));
-        Ok((pack, design))
+        let source = FileSource { path: &self.from, header: DataFile::open(&self.from)? };
+        let profile = FileProfile::read(&source, self.time_format.as_deref())?;
+        scaffold::generate(&name, &source, profile, &self.options())
+    }
+
+    fn options(&self) -> PackOptions {
+        let column =
+            |name: &Option<String>| name.clone().map(|it| if it == "none" { String::new() } else { it });
+        let entities = self.entity.iter().filter(|name| *name != "none").cloned();
+        PackOptions {
+            id: column(&self.id),
+            time: column(&self.time),
+            time_format: self.time_format.clone(),
+            time_unit: self.time_unit.clone(),
+            entities: (!self.entity.is_empty()).then(|| entities.collect()),
+            amount: column(&self.amount),
+            currency: self.currency.clone(),
+            currency_column: column(&self.currency_column),
+            minor_units: self.minor_units.then_some(true),
+            label: column(&self.label),
+            fraud: self.fraud.clone(),
+            label_delay: self.label_delay.clone(),
+            label_time: column(&self.label_time),
+        }
     }
 
     /// Returns the name and effective value of each option, and whether the user specified it.
-    fn choices(&self, Design { file, roles, .. }: &Design) -> Vec<(&'static str, String, bool)> {
-        let header = |index: Option<usize>| index.map_or("none", |it| &file.columns[it].header).to_owned();
-        let duration = tollgate_cel::format_duration;
+    fn choices(&self, chosen: PackOptions) -> Vec<(&'static str, String, bool)> {
         let mut all = vec![
-            ("id", header(roles.id), self.id.is_some()),
-            ("time", header(Some(roles.time)), self.time.is_some()),
+            ("id", chosen.id, self.id.is_some()),
+            ("time", chosen.time, self.time.is_some()),
+            ("time-format", chosen.time_format, self.time_format.is_some()),
+            ("time-unit", chosen.time_unit, self.time_unit.is_some()),
         ];
-        all.extend(roles.time_format.clone().map(|it| ("time-format", it, self.time_format.is_some())));
-        all.extend(roles.time_unit_us.map(|it| ("time-unit", duration(it), self.time_unit.is_some())));
-        all.extend(roles.entities.iter().map(|it| ("entity", header(Some(*it)), !self.entity.is_empty())));
-        all.push(("amount", header(roles.amount), self.amount.is_some()));
-        all.push(("label", header(roles.label), self.label.is_some()));
-        if roles.label.is_some() {
-            all.push(("fraud", roles.fraud.join(", "), !self.fraud.is_empty()));
-            all.push(match roles.label_time {
-                Some(_) => ("label-time", header(roles.label_time), self.label_time.is_some()),
-                None => ("label-delay", duration(roles.label_delay_us), self.label_delay.is_some()),
-            });
-        }
-        all
+        all.extend(
+            chosen.entities.into_iter().flatten().map(|it| ("entity", Some(it), !self.entity.is_empty())),
+        );
+        all.extend([
+            ("amount", chosen.amount, self.amount.is_some()),
+            ("currency", chosen.currency, true),
+            ("currency-column", chosen.currency_column, self.currency_column.is_some()),
+            ("label", chosen.label, self.label.is_some()),
+            ("fraud", (!chosen.fraud.is_empty()).then(|| chosen.fraud.join(", ")), !self.fraud.is_empty()),
+            ("label-time", chosen.label_time, self.label_time.is_some()),
+            ("label-delay", chosen.label_delay, self.label_delay.is_some()),
+        ]);
+        let shown = |value: String| if value.is_empty() { "none".to_owned() } else { value };
+        all.into_iter()
+            .filter_map(|(option, value, is_given)| Some((option, shown(value?), is_given)))
+            .collect()
     }
 }

@@ -1,10 +1,9 @@
 //! Tests that generated packs compile, pass their own tests and can read the file that they came from.
 
 use super::*;
-use crate::cli::load::DataFile;
 use clap::Parser;
 use tollgate_analysis::mapping::ColumnMapping;
-use tollgate_registry::pack_tests;
+use tollgate_registry::{Registry, pack_tests, registry::check_pack};
 use tollgate_rules::model::{ImportDefaults, iso};
 
 #[derive(Parser)]
@@ -25,7 +24,7 @@ fn command(header: &str, row: impl Fn(u32) -> String, options: &str) -> (Scaffol
 /// Verifies the pack. Returns its files, the warnings and a summary of the events, with single spaces.
 fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String {
     let (scaffold, _temporary) = command(header, row, options);
-    let (pack, design) = scaffold.generate().unwrap();
+    let Generated { pack, warnings: notes, .. } = scaffold.generate().unwrap();
     let (registry, warnings) = check_pack(&Registry::new(), &pack).unwrap();
     assert_eq!(warnings, []);
     let (policies, outcomes) = (registry.policies(), pack_tests::run(&registry, &pack).unwrap());
@@ -43,7 +42,7 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
         }
     }
     let summary = format!("{} events, {frauds} frauds, second at {}", times_us.len(), iso(times_us[1]));
-    let texts = pack.files.iter().map(|(_, text)| text).chain(&design.warnings).chain([&summary]);
+    let texts = pack.files.iter().map(|(_, text)| text).chain(&notes).chain([&summary]);
     Vec::from_iter(texts.flat_map(|text| text.split_whitespace())).join(" ")
 }
 
@@ -130,6 +129,15 @@ fn reads_local_dates_and_amounts() {
     assert_contains(&text, &["math.abs(betrag) > 200", "200 events, 100 frauds, second at 2026-03-02T10:00"]);
     let text = generate("date,time,user,label", |n| format!("2026-03-02,10:30,{n},gift"), "");
     assert_contains(&text, &["source_label TEXT", "200 events, 0 frauds, second at 2026-03-02T10:30"]);
+}
+
+#[test]
+fn declares_the_currency_lists_and_a_review_queue() {
+    let (header, row) = ("at,user,shop,device,cents,ccy", |n| format!("2026-03-02,{n},s,d,{n},usd"));
+    let text = generate(header, row, "");
+    assert_contains(&text, &["currency_column = \"ccy\" minor_units = true", "[review]", "(device, at)"]);
+    assert_contains(&text, &["device in lists.shop_blocked_device", "shop_allowed_source_user ="]);
+    assert_contains(&generate(header, row, "--currency eur"), &["currency = \"EUR\""]);
 }
 
 #[test]

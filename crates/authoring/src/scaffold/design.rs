@@ -1,11 +1,11 @@
 //! Derives the event table, its computed inputs and its entities from the columns of a file and their roles.
 
 use super::{
+    counted,
     names::Names,
     profile::{AMOUNT_SYMBOLS, FileProfile, Profile},
     roles::{Roles, fraud_values},
 };
-use crate::cli::output::counted;
 use tollgate_schema::types::{TEXT, Type};
 
 /// The start of a relative time column in Unix seconds: 2000-01-01.
@@ -57,6 +57,8 @@ pub(super) struct Design {
     /// The name and key of each entity.
     pub(super) entities: Vec<(String, Column)>,
     pub(super) amount: Option<Column>,
+    /// The name of the column with the currency of each amount.
+    pub(super) currency_column: Option<String>,
     others: Vec<Column>,
     pub(super) names: Names,
     pub(super) warnings: Vec<String>,
@@ -84,6 +86,7 @@ impl Design {
         let time = Column { is_required: true, is_personal: false, ..builder.time() };
         let entities = Vec::from_iter(roles.entities.iter().map(|index| builder.entity(*index, &id.name)));
         let amount = roles.amount.map(|index| builder.amount(index));
+        let currency_column = roles.currency_column.map(|index| builder.source(index, TEXT));
         let others = Vec::from_iter((0..file.columns.len()).filter_map(|index| builder.other(index)));
         let Builder { names, mut warnings, .. } = builder;
         if file.malformed_rows > 0 {
@@ -92,7 +95,7 @@ impl Design {
         if entities.is_empty() {
             warnings.push("without an entity, rules cannot read earlier events; pass --entity".to_owned());
         }
-        Design { file, roles, id, time, entities, amount, others, names, warnings }
+        Design { file, roles, id, time, entities, amount, currency_column, others, names, warnings }
     }
 
     /// Returns the columns in table order, without those for the decision and the label.
@@ -208,7 +211,8 @@ impl Builder<'_> {
             return None;
         } else if profile.is_named("currency") && profile.categories().is_some_and(|all| all.len() > 1) {
             self.warnings.push(format!(
-                "{header} has several values; convert amounts to one currency with lookup() in [event.inputs]"
+                "{header} has several values, but the amount rules have one threshold; convert amounts to one \
+                 currency with lookup() in [event.inputs]"
             ));
         }
         (!profile.is_row_index()).then(|| self.take(index, column_type))

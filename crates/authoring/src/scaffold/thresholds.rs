@@ -2,13 +2,12 @@
 //! benefit from knowing them.
 
 use super::{
+    Row, Source, counted,
     design::Design,
     profile::{cell, formatted_amount, hash, number},
     roles::Roles,
 };
-use crate::cli::{load::DataFile, output::counted};
 use anyhow::Result;
-use std::path::Path;
 use tollgate_analysis::times::{parse_time, parse_with};
 
 /// The number of leading rows to measure, which bounds memory use.
@@ -28,23 +27,22 @@ pub(super) struct Thresholds {
 
 impl Thresholds {
     /// Reads the file again, and adds a warning to `design` if event IDs repeat.
-    pub(super) fn measure(path: &Path, design: &mut Design) -> Result<Thresholds> {
-        let (roles, mut data) = (&design.roles, DataFile::open(path)?);
+    pub(super) fn measure(data: &dyn Source, design: &mut Design) -> Result<Thresholds> {
+        let roles = &design.roles;
         let separators = roles.amount.and_then(|index| design.file.columns[index].separators());
         let amount = |text: &str| separators.map_or_else(|| number(text), |it| formatted_amount(text, it));
         let (mut ids, mut amounts, mut rows) = (Vec::new(), Vec::new(), 0);
         let mut histories = vec![Vec::new(); roles.entities.len()];
-        while rows < ROWS_MAX && data.advance()? {
-            let Some(at_us) = data.malformed().is_none().then(|| time_us(&data, roles)).flatten() else {
-                continue;
-            };
+        data.scan(&mut |row| {
+            let Some(at_us) = time_us(row, roles) else { return true };
             rows += 1;
-            ids.extend(roles.id.and_then(|index| cell(&data, index)).map(hash));
-            amounts.extend(roles.amount.and_then(|index| amount(cell(&data, index)?)).map(f64::abs));
+            ids.extend(roles.id.and_then(|index| cell(row, index)).map(hash));
+            amounts.extend(roles.amount.and_then(|index| amount(cell(row, index)?)).map(f64::abs));
             for (events, index) in histories.iter_mut().zip(&roles.entities) {
-                events.extend(cell(&data, *index).map(|key| (hash(key), at_us)));
+                events.extend(cell(row, *index).map(|key| (hash(key), at_us)));
             }
-        }
+            rows < ROWS_MAX
+        })?;
         ids.sort_unstable();
         if let repeats @ 1.. = ids.array_windows().filter(|[left, right]| left == right).count() {
             let (name, rows) = (&design.id.name, counted(repeats, "row"));
@@ -58,11 +56,11 @@ impl Thresholds {
     }
 }
 
-fn time_us(data: &DataFile, roles: &Roles) -> Option<i64> {
-    let text = cell(data, roles.time)?;
+fn time_us(row: Row<'_>, roles: &Roles) -> Option<i64> {
+    let text = cell(row, roles.time)?;
     match (roles.time_unit_us, roles.clock, &roles.time_format) {
         (Some(unit_us), ..) => Some((number(text)? * unit_us as f64) as i64),
-        (_, Some(clock), _) => parse_time(&format!("{text} {}", cell(data, clock)?)),
+        (_, Some(clock), _) => parse_time(&format!("{text} {}", cell(row, clock)?)),
         (.., Some(format)) => parse_with(format, text),
         _ => parse_time(text),
     }

@@ -1,12 +1,10 @@
 //! Column statistics and type inference. Every row is read, and memory use is independent of the file size.
 
-use super::names::snake_case;
-use crate::cli::load::DataFile;
+use super::{Row, Source, names::snake_case};
 use anyhow::{Result, ensure};
 use std::{
     collections::BTreeSet,
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
-    path::Path,
 };
 use tollgate_analysis::{
     mapping::is_null_marker,
@@ -25,9 +23,10 @@ const CATEGORIES_MAX: usize = 64;
 /// Words that indicate money, the most likely name of an event's amount first.
 pub(super) const MONEY: &str = "amount amt cents total price value sum betrag montant importe monto valor";
 
-pub(super) struct FileProfile {
+/// The statistics of all columns of a file.
+pub struct FileProfile {
     pub(super) columns: Vec<Profile>,
-    pub(super) rows: u64,
+    pub rows: u64,
     pub(super) malformed_rows: u64,
 }
 
@@ -66,37 +65,35 @@ pub(super) struct Profile {
 }
 
 impl FileProfile {
-    pub(super) fn read(path: &Path, time_format: Option<&str>) -> Result<FileProfile> {
-        let mut data = DataFile::open(path)?;
+    /// Scans a file. Fails if it cannot be read, has no rows or repeats a column name.
+    pub fn read(data: &dyn Source, time_format: Option<&str>) -> Result<FileProfile> {
         let mut seen = BTreeSet::new();
-        for header in data.headers.iter().filter(|header| !header.is_empty()) {
+        for header in data.headers().iter().filter(|header| !header.is_empty()) {
             ensure!(seen.insert(header), "the header has several columns named {header}; rename all but one");
         }
-        let columns = data.headers.iter().enumerate().map(|(index, header)| Profile {
+        let columns = data.headers().iter().enumerate().map(|(index, header)| Profile {
             header: header.clone(),
             name: snake_case(header),
-            declared: data.types.as_ref().map(|types| types[index]),
+            declared: data.types().map(|types| types[index]),
             formats: Vec::from_iter(time_format.map(|format| (format.to_owned(), 0))),
             ..Profile::default()
         });
         let mut file = FileProfile { columns: columns.collect(), rows: 0, malformed_rows: 0 };
-        while data.advance()? {
-            if data.malformed().is_some() {
-                file.malformed_rows += 1;
-                continue;
-            }
+        let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
-                cell(&data, index).into_iter().for_each(|text| column.add(text));
+                cell(row, index).into_iter().for_each(|text| column.add(text));
             }
-        }
-        ensure!(file.rows > 0, "{} has no valid rows; it needs a header and events", path.display());
+            true
+        })?;
+        file.malformed_rows = malformed_rows;
+        ensure!(file.rows > 0, "the file has no valid rows; it needs a header and events");
         Ok(file)
     }
 }
 
-pub(super) fn cell(data: &DataFile, index: usize) -> Option<&str> {
-    data.cell(index).map(str::trim).filter(|text| !text.is_empty() && !is_null_marker(text))
+pub(super) fn cell<'r>(row: Row<'r>, index: usize) -> Option<&'r str> {
+    row(index).map(str::trim).filter(|text| !text.is_empty() && !is_null_marker(text))
 }
 
 pub(super) fn hash(text: &str) -> u64 {

@@ -1,7 +1,7 @@
 //! Assigns columns to roles. A role without an option is guessed from the names and values of the columns.
 
 use super::{
-    Scaffold,
+    PackOptions,
     names::snake_case,
     profile::{FileProfile, MONEY, Profile, number},
 };
@@ -34,6 +34,10 @@ pub(super) struct Roles {
     pub(super) time_unit_us: Option<i64>,
     pub(super) entities: Vec<usize>,
     pub(super) amount: Option<usize>,
+    /// The currency of all amounts, unless `currency_column` is set.
+    pub(super) currency: Option<String>,
+    pub(super) currency_column: Option<usize>,
+    pub(super) has_minor_units: bool,
     pub(super) label: Option<usize>,
     pub(super) fraud: Vec<String>,
     pub(super) label_time: Option<usize>,
@@ -49,7 +53,7 @@ struct Candidates<'a> {
 impl Candidates<'_> {
     /// Takes the column that an option names.
     fn named(&mut self, option: &str, name: Option<&String>) -> Result<Option<usize>> {
-        let Some(name) = name.filter(|name| *name != "none") else { return Ok(None) };
+        let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
         let headers = || self.columns.iter().map(|column| column.header.as_str());
         let loose = |name: &str| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
         let index = headers().position(|header| header == name);
@@ -80,7 +84,7 @@ impl Candidates<'_> {
 }
 
 impl Roles {
-    pub(super) fn find(options: &Scaffold, file: &FileProfile) -> Result<Roles> {
+    pub(super) fn find(options: &PackOptions, file: &FileProfile) -> Result<Roles> {
         let columns = &file.columns[..];
         let mut free = Candidates { columns, taken: Vec::new() };
         let id = free.named("id", options.id.as_ref())?;
@@ -88,7 +92,9 @@ impl Roles {
         let amount = free.named("amount", options.amount.as_ref())?;
         let label = free.named("label", options.label.as_ref())?;
         let label_time = free.named("label-time", options.label_time.as_ref())?;
-        let entities = options.entity.iter().filter_map(|name| free.named("entity", Some(name)).transpose());
+        let currency_column = free.named("currency-column", options.currency_column.as_ref())?;
+        let entities =
+            options.entities.iter().flatten().filter_map(|name| free.named("entity", Some(name)).transpose());
         let mut entities = entities.collect::<Result<Vec<_>>>()?;
 
         let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
@@ -119,21 +125,13 @@ impl Roles {
             let is_id = it.is_unique() && !is_sparse(it) && is_key(it, EVENTS);
             is_id.then(|| it.rank(&format!("{EVENTS} id uuid")).map(|rank| (it.name != "id", rank)))?
         }));
-        for words in [PAYERS, PAYEES] {
-            entities.extend(free.guess(!options.entity.is_empty(), |it| {
-                let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
-                Some((
-                    is_sparse(it),
-                    it.is_named(PAYEES),
-                    rank,
-                    it.rank("fingerprint id").unwrap_or(usize::MAX),
-                ))
-            }));
+        if options.entities.is_none() {
+            entities = guess_entities(&mut free, is_sparse);
         }
-        let has_entities = !entities.is_empty() || !options.entity.is_empty();
-        entities.extend(
-            free.guess(has_entities, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))),
-        );
+        let has_currency = options.currency.is_some() || options.currency_column.is_some();
+        let currency_column = currency_column.or(free.guess(has_currency, |it| {
+            it.rank("currency ccy wahrung devise moneda").filter(|_| it.bytes_max == 3).map(|_| it.name.len())
+        }));
 
         if let Some(column) = amount.map(|index| &columns[index]).filter(|it| !has_amounts(it)) {
             bail!("--amount: {} does not hold numbers; use another column, or none", column.header);
@@ -151,15 +149,53 @@ impl Roles {
             time,
             clock,
             time_format: time_format(&columns[time])?,
-            time_unit_us: time_unit_us(&columns[time], options.time_unit)?,
+            time_unit_us: time_unit_us(
+                &columns[time],
+                duration_us("time-unit", options.time_unit.as_deref())?,
+            )?,
             entities,
             amount,
+            currency: currency(options, currency_column)?.filter(|_| amount.is_some()),
+            currency_column: currency_column.filter(|_| amount.is_some()),
+            has_minor_units: options
+                .minor_units
+                .unwrap_or(amount.is_some_and(|it| columns[it].is_named("cents minor"))),
             label,
             fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud))?,
             label_time,
-            label_delay_us: options.label_delay.unwrap_or(7 * MICROS_PER_DAY),
+            label_delay_us: duration_us("label-delay", options.label_delay.as_deref())?
+                .unwrap_or(7 * MICROS_PER_DAY),
         })
     }
+}
+
+/// Guesses a payer, a payee and a device, or else any repeating ID.
+fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
+    let mut entities = Vec::from_iter([PAYERS, PAYEES, "device"].into_iter().filter_map(|words| {
+        free.guess(false, |it| {
+            let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
+            Some((is_sparse(it), it.is_named(PAYEES), rank, it.rank("fingerprint id").unwrap_or(usize::MAX)))
+        })
+    }));
+    let is_found = !entities.is_empty();
+    entities.extend(free.guess(is_found, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))));
+    entities
+}
+
+fn currency(options: &PackOptions, column: Option<usize>) -> Result<Option<String>> {
+    let Some(code) = options.currency.as_ref().filter(|code| !code.is_empty()) else { return Ok(None) };
+    ensure!(column.is_none(), "pass --currency or --currency-column, but not both");
+    ensure!(
+        code.len() == 3 && code.chars().all(|it| it.is_ascii_alphabetic()),
+        "--currency: {code:.20} is not a currency code; use three letters, such as USD"
+    );
+    Ok(Some(code.to_ascii_uppercase()))
+}
+
+fn duration_us(option: &str, text: Option<&str>) -> Result<Option<i64>> {
+    let parse = |text| tollgate_cel::span_us(text).ok().filter(|it| (0..=3650 * MICROS_PER_DAY).contains(it));
+    text.map(|text| parse(text).with_context(|| format!("--{option}: use a duration from 0s to 3650d")))
+        .transpose()
 }
 
 fn has_times(column: &Profile) -> bool {

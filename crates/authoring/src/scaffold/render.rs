@@ -2,7 +2,7 @@
 
 use super::{
     design::{Column, Design, type_name},
-    starter::{REVIEW_POINTS, Rule, Starter},
+    starter::{REVIEW_POINTS, Rule, Scenario, Starter},
 };
 use std::fmt::{self, Write};
 use tollgate_schema::types::Type;
@@ -13,7 +13,7 @@ pub(super) fn files(
     design: &Design,
     starter: &Starter,
 ) -> Result<Vec<(String, String)>, fmt::Error> {
-    let table = format!("{}_events", pack.to_ascii_lowercase());
+    let table = super::table_name(pack);
     let (mut schema, mut policy) = (String::new(), String::new());
     write_schema(&mut schema, &table, design)?;
     writeln!(
@@ -26,10 +26,14 @@ pub(super) fn files(
     for field in ["id", "action", "score", "rules", "reasons"] {
         writeln!(policy, "{field} = \"decision.{field}\"")?;
     }
+    writeln!(policy, "\n[review]\na_day = 100  # the number of reviews that your team can handle")?;
     write_import(&mut policy, design)?;
+    let lists = list_rules(pack, design);
+    write_lists(&mut policy, &lists)?;
     write_rules(&mut policy, starter)?;
     let mut tests = "# Each case starts with an empty database. All values are made up.\n".to_owned();
-    starter.rules.iter().try_for_each(|rule| write_case(&mut tests, design, rule))?;
+    starter.rules.iter().try_for_each(|rule| write_case(&mut tests, design, &rule.name, &rule.scenario))?;
+    lists.iter().try_for_each(|rule| write_list_case(&mut tests, design, rule))?;
     let files = [("events.test.toml", tests), ("events.toml", policy), ("schema.sql", schema)];
     Ok(files.map(|(name, text)| (name.to_owned(), text)).into())
 }
@@ -85,6 +89,11 @@ fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter
         writeln!(out, "fraud = {}", quoted_list(&starter.fraud))?;
     }
     design.amount.iter().try_for_each(|amount| writeln!(out, "money = \"{}\"", amount.name))?;
+    design.roles.currency.iter().try_for_each(|code| writeln!(out, "currency = \"{code}\""))?;
+    design.currency_column.iter().try_for_each(|name| writeln!(out, "currency_column = \"{name}\""))?;
+    if design.amount.is_some() {
+        writeln!(out, "minor_units = {}", design.roles.has_minor_units)?;
+    }
     let fields = design.columns().filter_map(|it| Some(format!("{} = \"TEXT\"", it.text_field.as_ref()?)));
     write_table(out, "[event.fields]", fields)?;
     let is_signed = design.roles.amount.is_some_and(|index| design.file.columns[index].has_negative);
@@ -132,6 +141,48 @@ fn write_import(out: &mut String, design: &Design) -> fmt::Result {
     write_table(out, "[import.columns]", renamed.chain(disabled))
 }
 
+/// A rule that declines or approves the events whose entities are on its lists.
+struct ListRule<'a> {
+    name: &'static str,
+    precedence: &'static str,
+    action: &'static str,
+    /// The name and key of each list.
+    lists: Vec<(String, &'a Column)>,
+}
+
+/// Returns a rule that blocks any entity, and one that allows the first. Packs share lists with the same
+/// name, so the names start with that of the pack.
+fn list_rules<'a>(pack: &str, design: &'a Design) -> Vec<ListRule<'a>> {
+    let rules = [("blocked", "final", "DECLINE", usize::MAX), ("allowed", "allow", "APPROVE", 1)];
+    let rules = rules.map(|(name, precedence, action, count)| {
+        let keys = design.entities.iter().take(count).map(|(_, key)| key);
+        let lists = keys.map(|key| (format!("{}_{name}_{}", pack.to_ascii_lowercase(), key.name), key));
+        ListRule { name, precedence, action, lists: lists.collect() }
+    });
+    rules.into_iter().filter(|rule| !rule.lists.is_empty()).collect()
+}
+
+fn write_lists(out: &mut String, rules: &[ListRule<'_>]) -> fmt::Result {
+    let lists =
+        rules.iter().flat_map(|rule| &rule.lists).map(|(list, key)| format!("{list} = \"{}\"", key.name));
+    write_table(out, "# The Block and Allow buttons in the console edit these lists.\n[lists]", lists)?;
+    for ListRule { name, precedence, action, lists } in rules {
+        let when = Vec::from_iter(lists.iter().map(|(list, key)| format!("{} in lists.{list}", key.name)));
+        let keys = Vec::from_iter(lists.iter().map(|(_, key)| key.name.as_str())).join(" or ");
+        writeln!(out, "\n[[rule]]\nname = \"{name}\"\nwhen = '{}'", when.join(" || "))?;
+        writeln!(out, "precedence = \"{precedence}\"\naction = \"{action}\"")?;
+        writeln!(out, "reason = \"This {keys} is {name}\"")?;
+    }
+    Ok(())
+}
+
+fn write_list_case(out: &mut String, design: &Design, rule: &ListRule<'_>) -> fmt::Result {
+    let (list, key) = &rule.lists[0];
+    let scenario = Scenario { amounts: vec![0.0; 2], ..Scenario::default() };
+    write_case(out, design, rule.name, &scenario)?;
+    writeln!(out, "lists.{list} = [{}]", test_key(key, 2))
+}
+
 fn write_rules(out: &mut String, starter: &Starter) -> fmt::Result {
     let features = starter.features.iter().map(|(name, expression)| format!("{name} = '{expression}'"));
     write_table(out, "# Shared by rules, models and `tollgate rules export`.\n[features]", features)?;
@@ -163,7 +214,7 @@ fn test_key(column: &Column, number: usize) -> String {
     }
 }
 
-fn write_case(out: &mut String, design: &Design, Rule { name, scenario, .. }: &Rule) -> fmt::Result {
+fn write_case(out: &mut String, design: &Design, name: &str, scenario: &Scenario) -> fmt::Result {
     writeln!(out, "\n[[case]]\nname = \"{name} matches only the last event\"\nevent = [")?;
     let separators = design.roles.amount.and_then(|index| design.file.columns[index].separators());
     for (number, amount) in (1..).zip(&scenario.amounts) {

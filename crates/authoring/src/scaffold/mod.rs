@@ -1,0 +1,171 @@
+//! Generates a pack from a file of past events, for `tollgate rules new` and the console's Setup page.
+//!
+//! The first scan of the file builds a `profile` of each column, from which `roles` and `design` derive the
+//! event table. The second scan measures `thresholds` for the `starter` rules. `render` produces the files.
+//! Messages refer to the options by their command-line names.
+
+mod design;
+mod names;
+mod profile;
+mod render;
+mod roles;
+mod starter;
+mod thresholds;
+
+pub use profile::FileProfile;
+
+use anyhow::{Result, anyhow, ensure};
+use design::Design;
+use serde::{Deserialize, Serialize};
+use tollgate_cel::format_duration;
+use tollgate_registry::{Registry, registry::check_pack};
+use tollgate_schema::{catalog::PackDef, types::Type};
+use utoipa::ToSchema;
+
+/// A function that returns the text of a column, or `None` for NULL.
+pub type Row<'r> = &'r dyn Fn(usize) -> Option<&'r str>;
+
+/// Rows that can be read repeatedly.
+pub trait Source {
+    fn headers(&self) -> &[String];
+
+    /// Returns the column types, if the file format declares them.
+    fn types(&self) -> Option<&[Type]> {
+        None
+    }
+
+    /// Visits the well-formed rows while `visit` returns true, and returns the number of rows skipped.
+    fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64>;
+}
+
+/// The roles of a file's columns. An omitted option is guessed. An empty string means that there is no such
+/// column.
+#[derive(Debug, Default, Deserialize, Serialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PackOptions {
+    /// The column with a unique event ID.
+    pub id: Option<String>,
+    /// The column with the event time.
+    pub time: Option<String>,
+    /// The format of the timestamps, such as `%m/%d/%Y %H:%M`.
+    pub time_format: Option<String>,
+    /// The unit of a time column that counts from an arbitrary start, such as `1h`.
+    pub time_unit: Option<String>,
+    /// The columns that identify a customer, card or other entity. The first partitions the table.
+    pub entities: Option<Vec<String>>,
+    /// The column with the amount.
+    pub amount: Option<String>,
+    /// The currency of all amounts, such as `USD`.
+    pub currency: Option<String>,
+    /// The column with the currency of each amount.
+    pub currency_column: Option<String>,
+    /// Whether amounts are in the currency's minor unit, such as cents.
+    pub minor_units: Option<bool>,
+    /// The column with the label.
+    pub label: Option<String>,
+    /// The labels that mean fraud.
+    #[serde(default)]
+    pub fraud: Vec<String>,
+    /// The time from an event until its label became known, such as `7d`.
+    pub label_delay: Option<String>,
+    /// The column with the time at which the label became known.
+    pub label_time: Option<String>,
+}
+
+/// The contents of one column of a file.
+#[derive(Debug, Serialize, ToSchema)]
+pub struct ColumnProfile {
+    pub header: String,
+    /// The inferred SQL type.
+    pub sql_type: String,
+    /// The number of rows without a value.
+    pub missing: u64,
+    /// The distinct values, or null if there are more than 64.
+    pub values: Option<Vec<String>>,
+    /// The formats that fit, if the values are timestamps that need one.
+    pub time_formats: Vec<String>,
+}
+
+impl FileProfile {
+    /// Returns a summary of each column.
+    pub fn describe(&self) -> Vec<ColumnProfile> {
+        Vec::from_iter(self.columns.iter().map(|column| ColumnProfile {
+            header: column.header.clone(),
+            sql_type: design::type_name(column.value_type()),
+            missing: self.rows - column.present,
+            values: column.categories().map(|values| values.iter().cloned().collect()),
+            time_formats: column.best_formats().map(String::from).collect(),
+        }))
+    }
+}
+
+/// A new pack.
+pub struct Generated {
+    pub pack: PackDef,
+    /// The given and guessed options.
+    pub options: PackOptions,
+    /// The number of well-formed rows.
+    pub rows: u64,
+    pub warnings: Vec<String>,
+}
+
+/// Generates a pack and checks that it compiles.
+///
+/// # Errors
+///
+/// Fails if an option does not fit the file, or if it is required and cannot be guessed.
+pub fn generate(
+    name: &str,
+    source: &dyn Source,
+    profile: FileProfile,
+    options: &PackOptions,
+) -> Result<Generated> {
+    let roles = roles::Roles::find(options, &profile)?;
+    let mut design = Design::new(profile, roles);
+    let thresholds = thresholds::Thresholds::measure(source, &mut design)?;
+    let starter = starter::Starter::new(&design, &thresholds);
+    ensure!(!starter.rules.is_empty(), "no starter rule fits these columns; pass --amount or --entity");
+    let pack = PackDef { files: render::files(name, &design, &starter)?, name: name.to_owned() };
+    let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
+        let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n");
+        anyhow!("cannot generate a valid pack from this file:\n{errors}")
+    })?;
+    design.warnings.extend(warnings.iter().map(ToString::to_string));
+    Ok(Generated {
+        pack,
+        options: effective_options(&design),
+        rows: design.file.rows,
+        warnings: design.warnings,
+    })
+}
+
+/// Returns the name of a generated pack's event table.
+pub fn table_name(pack: &str) -> String {
+    format!("{}_events", pack.to_ascii_lowercase())
+}
+
+fn effective_options(Design { file, roles, .. }: &Design) -> PackOptions {
+    let header = |index: usize| file.columns[index].header.clone();
+    let header_or_empty = |index: Option<usize>| Some(index.map(header).unwrap_or_default());
+    let has_delay = roles.label.is_some() && roles.label_time.is_none();
+    PackOptions {
+        id: header_or_empty(roles.id),
+        time: Some(header(roles.time)),
+        time_format: roles.time_format.clone(),
+        time_unit: roles.time_unit_us.map(format_duration),
+        entities: Some(roles.entities.iter().copied().map(header).collect()),
+        amount: header_or_empty(roles.amount),
+        currency: roles.currency.clone(),
+        currency_column: roles.currency_column.map(header),
+        minor_units: Some(roles.has_minor_units),
+        label: header_or_empty(roles.label),
+        fraud: roles.fraud.clone(),
+        label_delay: has_delay.then(|| format_duration(roles.label_delay_us)),
+        label_time: roles.label_time.map(header),
+    }
+}
+
+fn counted(count: impl ToString, noun: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
+}

@@ -1,0 +1,386 @@
+//! Compares decision search and totals with a brute-force model, and checks that their work is bounded.
+
+use super::{operations::DAY_US, *};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
+use std::collections::BTreeMap;
+use tollgate_analysis::{
+    import::{ImportEvents, ImportedEvent, RowStatus},
+    mapping::PastEvent,
+};
+use tollgate_casework::search::{
+    cells::{self, AMOUNT_SCALE, MINUTE_US, Measure, floor},
+    filter::{EntityFilter, Filter},
+    indexer::IndexStep,
+    merge::{Hit, Merge, Position, Probe},
+    scan::DecisionSearch,
+    totals::{TotalsQuery, TotalsRead},
+};
+use tollgate_rules::runtime::labels::{EventLabel, Label};
+use tollgate_storage::{
+    dynamic,
+    tier::{FlushOptions, MemoryDisk, SegmentCache},
+};
+
+/// The policies, which are named after their time mode and each have a table of that name.
+const POLICIES: [&str; 2] = ["arrival", "replay"];
+const ENTITIES: [&str; 3] = ["user", "device", "shop"];
+/// Each rule with its points. A rule matches if its bit of the event's flags is set.
+const RULES: [(&str, u16); 3] = [("a", 10), ("b", 30), ("c", 55)];
+const LABELS: [Option<&str>; 4] = [None, Some("fraud"), Some("Chargeback"), Some("fine")];
+
+fn pack() -> PackDef {
+    let table = |name| {
+        format!(
+            "CREATE TABLE {name} (at TIMESTAMP NOT NULL, id BIGINT NOT NULL, flags BIGINT, u BIGINT NOT NULL,
+                d BIGINT, s BIGINT, cents BIGINT, code VARCHAR(3), label VARCHAR(16));
+            PARTITION TABLE {name} ON COLUMN u;
+            CREATE INDEX {name}_u ON {name} (u, at); CREATE INDEX {name}_d ON {name} (d, at);"
+        )
+    };
+    let rules = String::from_iter(RULES.iter().zip([1, 2, 4]).map(|((name, points), bit)| {
+        format!("[[rule]]\nname = '{name}'\npoints = {points}\nwhen = 'flags / {bit} % 2 == 1'\n")
+    }));
+    let policy = |name| {
+        let text = format!(
+            "policy = '{name}'\nentities = {{ user = 'u', device = 'd', shop = 's' }}
+            otherwise.action = 'PASS'
+            level = [{{ from = 40, level = 'H', action = 'BLOCK' }},
+                {{ from = 0, level = 'L', action = 'PASS' }}]
+            [score]
+            [event]\ntable = '{name}'\ntime = 'at'\ntime_mode = '{name}'\nid = 'id'\nlabel = 'label'
+            fraud = ['fraud', 'chargeback']\nmoney = 'cents'\ncurrency_column = 'code'\n{rules}"
+        );
+        (format!("{name}.toml"), text)
+    };
+    let files = POLICIES.map(policy).into_iter().chain([("schema.sql".into(), POLICIES.map(table).concat())]);
+    PackDef { name: "p".into(), files: files.collect() }
+}
+
+#[derive(Debug, Default)]
+struct Event {
+    id: model::DecisionId,
+    policy: &'static str,
+    at_us: i64,
+    flags: i64,
+    keys: [i64; 3],
+    cents: Option<i64>,
+    currency: &'static str,
+    label: Option<&'static str>,
+    is_imported: bool,
+    is_deleted: bool,
+}
+
+impl Event {
+    fn rules(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        (0..3).filter(|bit| !self.is_imported && self.flags >> bit & 1 == 1).map(|bit| RULES[bit])
+    }
+
+    fn score(&self) -> Option<u16> {
+        (!self.is_imported).then(|| self.rules().map(|(_, points)| points).sum())
+    }
+
+    fn action(&self) -> &'static str {
+        if self.score() >= Some(40) { "BLOCK" } else { "PASS" }
+    }
+
+    fn is_fraud(&self) -> Option<bool> {
+        self.label.map(|label| label != "fine")
+    }
+
+    fn matches(&self, filter: &Filter) -> bool {
+        let has_key = |it: &EntityFilter| {
+            let is_selected =
+                |at: usize| it.entities.contains(&format!("p.{}.{}", self.policy, ENTITIES[at]));
+            (0..3).any(|at| self.keys[at].to_string() == it.key && is_selected(at))
+        };
+        (filter.from_us..filter.to_us).contains(&self.at_us)
+            && filter.policy.as_ref().is_none_or(|it| it == self.policy)
+            && filter.action.as_ref().is_none_or(|it| it == self.action())
+            && filter.rule.as_ref().is_none_or(|it| self.rules().any(|(name, _)| it == name))
+            && filter.min_score <= self.score()
+            && filter.max_score.is_none_or(|max| self.score().is_some_and(|score| score <= max))
+            && filter.entity.as_ref().is_none_or(has_key)
+            && filter.label.as_deref().is_none_or(|wanted| match wanted {
+                ":none" => self.label.is_none(),
+                ":any" => self.label.is_some(),
+                ":fraud" | ":genuine" => self.is_fraud() == Some(wanted == ":fraud"),
+                _ => self.label.is_some_and(|label| label.eq_ignore_ascii_case(wanted)),
+            })
+    }
+}
+
+struct World {
+    database: Database,
+    disks: [MemoryDisk; 4],
+    random: StdRng,
+    events: Vec<Event>,
+}
+
+impl World {
+    fn new(seed: u64) -> World {
+        let (database, random) = (operations::Harness::new(&pack()).0, StdRng::seed_from_u64(seed));
+        World { database, disks: Default::default(), random, events: Vec::new() }
+    }
+
+    fn pick<T: Copy>(&mut self, choices: &[T]) -> T {
+        *choices.choose(&mut self.random).unwrap()
+    }
+
+    fn sometimes<T: Copy + Into<U>, U>(&mut self, choices: &[T]) -> Option<U> {
+        self.random.random_ratio(1, 4).then(|| self.pick(choices).into())
+    }
+
+    fn past_time(&mut self) -> i64 {
+        self.events.choose(&mut self.random).map_or(self.database.now_us, |event| event.at_us)
+    }
+
+    /// Decides an event, or imports it at the given time.
+    fn add(&mut self, flags: i64, keys: [i64; 3], imported_us: Option<i64>) {
+        let (name, number, currency) =
+            (self.pick(&POLICIES), self.events.len() as i64, self.pick(&["EUR", "USD"]));
+        let (cents, policy) = (self.pick(&[None, Some(number), Some(-3)]), self.policy(name));
+        // Decisions have odd times, and imports have even ones.
+        self.database.now_us = self.database.next_us() | 1;
+        let (at_us, label) =
+            (imported_us.unwrap_or(self.database.now_us), imported_us.and(self.pick(&LABELS)));
+        let sent_us = self.past_time().max(at_us - DAY_US / 2);
+        let mut values = vec![Value::Timestamp(imported_us.unwrap_or(sent_us))];
+        values.extend(
+            [number, flags].into_iter().chain(keys).map(Value::BigInt).chain([cents.into(), currency.into()]),
+        );
+        if imported_us.is_some() {
+            let event = PastEvent {
+                values,
+                at_us,
+                label: label.map(Into::into),
+                label_known_us: None,
+                action: Some("PASS"),
+            };
+            let call = ImportEvents {
+                policy: (&*policy).into(),
+                events: vec![ImportedEvent::new(&policy, event).unwrap()],
+            };
+            assert_eq!(self.database.call_system(&call).unwrap().unwrap()[0].status, RowStatus::Imported);
+        } else {
+            self.database.call(name, values).unwrap();
+        }
+        let (id, is_imported) = (policy.event.decision_id(&number.to_string()), imported_us.is_some());
+        self.events.push(Event {
+            id,
+            policy: name,
+            at_us,
+            flags,
+            keys,
+            cents,
+            currency,
+            label,
+            is_imported,
+            is_deleted: false,
+        });
+    }
+
+    fn policy(&self, name: &str) -> Arc<Policy> {
+        self.database.registry().policies().get("p", name).unwrap().clone()
+    }
+
+    fn label(&mut self, number: usize, label: Option<&'static str>) {
+        let policy = (&*self.policy(self.events[number].policy)).into();
+        let call = Label { policy, column: None, labels: vec![EventLabel::new(number.to_string(), label)] };
+        if self.database.call_system(&call).unwrap().unknown.is_empty() {
+            self.events[number].label = label;
+        }
+    }
+
+    fn index_all(&mut self, work: u32) {
+        for partition in 0..4 {
+            while self.database.call_system_in(partition, &IndexStep { work }).unwrap() {}
+        }
+        assert_eq!(self.database.table("TOLLGATE_RELABELED").rows.len(), 0);
+    }
+
+    fn delete(&mut self, table: &str, key: &[Value]) {
+        let table = self.database.catalog().find(table).unwrap();
+        for store in self.database.stores_mut() {
+            dynamic::delete(store, table, key).unwrap();
+            store.release_to(store.mark());
+        }
+    }
+
+    fn flush(&mut self, partition: usize) {
+        let names = ["ARRIVAL", "REPLAY", "TOLLGATE_DECISIONS", "TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_TOTALS"];
+        let tables = names.map(|name| self.database.catalog().find(name).unwrap()).into();
+        let options = FlushOptions { tables: &tables, bytes_min: 0, cache: &SegmentCache::new(1 << 20) };
+        let store = &mut self.database.stores_mut()[partition];
+        assert!(store.install(store.freeze().flush(options, &mut self.disks[partition]).unwrap()));
+    }
+
+    fn change(&mut self) {
+        let (flags, keys) =
+            (self.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 7]), [4, 9, 30].map(|it| self.random.random_range(0..it)));
+        let (partition, number) =
+            (self.random.random_range(0..4), self.random.random_range(0..self.events.len()));
+        let (work, label) = (self.pick(&[8, 32, 100]), self.pick(&LABELS));
+        match self.random.random_range(0..100) {
+            0..45 => self.add(flags, keys, None),
+            45..55 => self.database.now_us += self.pick(&[MINUTE_US / 3, 25 * MINUTE_US, DAY_US / 2]),
+            55..70 => self.label(number, label),
+            70..90 => _ = self.database.call_system_in(partition, &IndexStep { work }).unwrap(),
+            90..93 => {
+                let at_us = floor(self.past_time(), MINUTE_US);
+                (0..self.pick(&[1, 2, 14])).for_each(|_| self.add(flags, keys, Some(at_us)));
+            }
+            93..97 => self.flush(partition),
+            97 => {
+                let blocks = self.database.table("TOLLGATE_SEARCH_BLOCKS").rows;
+                blocks.iter().step_by(5).for_each(|row| self.delete("TOLLGATE_SEARCH_BLOCKS", &row[..2]));
+            }
+            _ => {
+                self.index_all(work);
+                self.delete("TOLLGATE_DECISIONS", &[Value::Varbinary(self.events[number].id.to_vec())]);
+                self.events[number].is_deleted = true;
+            }
+        }
+    }
+
+    /// Reads all matches, restarting from the cursor at random. Also returns the total work.
+    fn search(&mut self, filter: &Filter, limit: u32, work: u32) -> (Vec<Hit>, u32) {
+        let (mut merge, mut hits, mut total) = (Merge::new(4, None), Vec::new(), 0);
+        while let Some(cursor) = merge.cursor() {
+            if self.random.random_ratio(1, 4) && hits.len() > 1 {
+                merge = Merge::new(4, Some(Position::parse(&cursor.to_string()).unwrap()));
+            }
+            for (source, before) in merge.starved() {
+                let probe = Probe { filter: filter.clone(), partition: source as u16, before, limit, work };
+                let matches = self.database.call_system_in(source, &DecisionSearch { probe }).unwrap();
+                assert!(matches.frontier < Some(before), "no progress with {filter:?}");
+                total += matches.work;
+                merge.supply(source, matches);
+            }
+            hits.extend(std::iter::from_fn(|| merge.pop()).take(limit as usize));
+        }
+        (hits, total)
+    }
+
+    fn filter(&mut self) -> Filter {
+        let (all, times) = (Filter::default(), [self.past_time(), self.past_time()]);
+        Filter {
+            from_us: self.pick(&[all.from_us, times[0].min(times[1])]),
+            to_us: self.pick(&[all.to_us, times[0].max(times[1])]),
+            policy: self.sometimes(&POLICIES),
+            action: self.sometimes(&["PASS", "BLOCK"]),
+            rule: self.sometimes(&["a", "b", "c"]),
+            label: self.sometimes(&[":none", ":any", ":fraud", ":genuine"]),
+            ..all
+        }
+    }
+
+    fn check_search(&mut self) {
+        let (mut filter, types) = (self.filter(), self.pick(&[&ENTITIES[..1], &ENTITIES[1..2], &ENTITIES]));
+        let entities =
+            types.iter().flat_map(|name| POLICIES.map(|policy| format!("p.{policy}.{name}"))).collect();
+        filter.entity = self.sometimes(&["1", "2", "7"]).map(|key| EntityFilter { key, entities });
+        filter.label = filter.label.or(self.sometimes(&["chargeback", "fine"]));
+        (filter.min_score, filter.max_score) = self
+            .sometimes(&[(Some(30), Some(40)), (Some(55), None), (None, Some(0))])
+            .unwrap_or((None, None));
+        let (limit, work) = (self.pick(&[3, 50]), self.pick(&[5, 60, 4096]));
+        let (hits, _) = self.search(&filter, limit, work);
+        let matching = self.events.iter().filter(|event| !event.is_deleted && event.matches(&filter));
+        let mut expected = Vec::from_iter(matching.map(|event| (event.at_us, event.id, event.label)));
+        expected.sort();
+        let found = hits.iter().rev().map(|hit| (hit.position.at_us, hit.position.id, hit.label.as_deref()));
+        assert_eq!(Vec::from_iter(found), expected, "{filter:?}");
+    }
+
+    fn check_totals(&mut self) {
+        let from_us = floor(self.past_time(), self.pick(&[MINUTE_US, DAY_US]));
+        let interval_us = self.pick(&[1, 7, 60, 1440, 9000]) * MINUTE_US;
+        let filter = Filter { from_us, to_us: from_us + 20 * interval_us - MINUTE_US, ..self.filter() };
+        let (by_rule, work) = (self.random.random() || filter.rule.is_some(), self.pick(&[10, 10_000]));
+        let mut differences = BTreeMap::<_, (i64, i128)>::new();
+        let mut add = |start_us: i64, names: [&str; 4], is_fraud: Option<bool>, count: i64, amount: i128| {
+            let sum = differences.entry((start_us, names.join(" "), is_fraud)).or_default();
+            *sum = (sum.0 + count, sum.1 + amount);
+        };
+        for event in self.events.iter().filter(|event| !event.is_imported && event.matches(&filter)) {
+            let rules = event.rules().map(|it| it.0).filter(|name| filter.rule.iter().all(|it| it == name));
+            let (start_us, amount) =
+                (from_us + floor(event.at_us - from_us, interval_us), event.cents.unwrap_or(0));
+            let missing = (event.cents.is_none() && !by_rule).then_some(("", "cents"));
+            let names = if by_rule { rules.collect() } else { vec![""] };
+            for (currency, name) in names.into_iter().map(|name| (event.currency, name)).chain(missing) {
+                let names = [event.policy, event.action(), currency, name];
+                add(start_us, names, event.is_fraud(), -1, -i128::from(amount) * AMOUNT_SCALE);
+            }
+        }
+        let query = TotalsQuery { filter, interval_us, by_action: true, by_outcome: true, by_rule };
+        for partition in 0..4 {
+            let mut call = TotalsRead { query: query.clone(), from_us, work };
+            while call.from_us < query.filter.to_us {
+                let part = self.database.call_system_in(partition, &call).unwrap();
+                assert!(part.is_complete && part.to_us > call.from_us);
+                for it in
+                    cells::decode(&part.cells).unwrap().iter().filter(|it| it.measure != Measure::MissingAny)
+                {
+                    add(
+                        it.start_us,
+                        [&it.policy[2..], it.action, it.currency, it.name],
+                        it.is_fraud,
+                        it.count,
+                        it.amount,
+                    );
+                }
+                call.from_us = part.to_us;
+            }
+        }
+        differences.retain(|_, sum| *sum != (0, 0));
+        assert_eq!(differences, BTreeMap::new(), "{query:?}");
+    }
+}
+
+#[test]
+fn searches_and_totals_match_the_model() {
+    for seed in 0..6 {
+        let mut world = World::new(seed);
+        world.add(0, [0; 3], None);
+        for _ in 0..80 {
+            (0..5).for_each(|_| world.change());
+            world.check_search();
+            world.check_totals();
+        }
+    }
+}
+
+#[test]
+fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
+    let mut world = World::new(0);
+    for number in 0..3000 {
+        // Rule `a`, the action BLOCK, the action PASS and fraud labels are all common.
+        let (flags, device) = if number == 700 { (3, 1) } else { ([0, 1, 4][number % 3], 0) };
+        world.add(flags, [number as i64 % 50, device, 0], None);
+    }
+    world.index_all(128);
+    (2..3000).step_by(30).chain([900]).for_each(|number| world.label(number, Some("fraud")));
+    world.add(0, [0; 3], Some(world.events[1500].at_us - 1));
+    world.label(3000, Some("fine"));
+    world.index_all(128);
+    let (text, all) = (|text: &str| Some(text.to_string()), Filter::default);
+    let entities = POLICIES.map(|policy| format!("p.{policy}.device")).into();
+    for (number, filter) in [
+        (700, Filter { rule: text("a"), action: text("BLOCK"), ..all() }),
+        (700, Filter { min_score: Some(11), max_score: Some(54), ..all() }),
+        (700, Filter { entity: Some(EntityFilter { key: "1".into(), entities }), ..all() }),
+        (900, Filter { label: text(":fraud"), action: text("PASS"), ..all() }),
+        (3000, Filter { label: text("fine"), ..all() }),
+    ] {
+        let (hits, work) = world.search(&filter, 50, 4096);
+        assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.position.id)), [world.events[number].id]);
+        assert!(work < 200, "{work} for {filter:?}");
+    }
+    let marks = |world: &mut World| Vec::from_iter(world.database.stores_mut().iter().map(|it| it.mark()));
+    let before = marks(&mut world);
+    world.index_all(128);
+    assert_eq!(marks(&mut world), before);
+    world.add(0, [0; 3], None);
+    assert_ne!(marks(&mut world), before);
+}
