@@ -10,3 +10,4 @@ pub mod schema_registry;
 pub mod sql;
 pub mod status;
 mod storage;
+pub mod webhooks;

@@ -105,7 +105,7 @@ pub fn scope<F: Future>(request: Option<Arc<Request>>, work: F) -> impl Future<O
 }
 
 /// Returns the request of the enclosing [`scope`].
-pub(crate) fn current() -> Option<Arc<Request>> {
+pub fn current() -> Option<Arc<Request>> {
     REQUEST.try_with(Clone::clone).ok().flatten()
 }
 

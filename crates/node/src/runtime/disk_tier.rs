@@ -124,6 +124,7 @@ pub fn tiered_tables(catalog: &Catalog, policies: &Policies) -> BTreeSet<TableId
             is_wanted(id) || table.copy_source().is_some_and(is_wanted)
         }
         (_, "TOLLGATE_DECISIONS" | "TOLLGATE_LABELS" | "TOLLGATE_REVIEWS") => !used.is_empty(),
+        _ if table.is_internal() && table.tiered => !used.is_empty(),
         _ => table.decision_ids_source().is_some(),
     };
     let tables = catalog.tables.iter().zip(0..);

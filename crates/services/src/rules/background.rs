@@ -38,7 +38,9 @@ pub async fn run(service: Arc<RulesService>) {
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
             () = build_derived_tables(&service) => {}
+            () = super::case_backfill::run(&service) => {}
             () = drop_list_copies(&service) => {}
+            () = super::indexing::run(&service) => {}
             () = expire_models(&service) => {}
         }
     }

@@ -187,7 +187,14 @@ impl DeployRequest {
         service.change_control.require_upgrade_complete()?;
         let registry = service.router.registry();
         let pack = run_in_background(move || preserve_ruleset(&registry, pack)).await?;
-        self.activate(service, pack, ByRule::new()).await
+        let tests = pack_tests::tests_of(&pack);
+        let mut receipt = self.activate(service, pack, ByRule::new()).await?;
+        // A proposal must not replace the tests of the active ruleset.
+        let is_active = ruleset_of(&service.router.registry(), &tests.name) == receipt.ruleset.to_string();
+        if !(receipt.is_proposal && is_active) {
+            receipt.warnings.extend(pack_tests::store(service, receipt.ruleset, tests).await);
+        }
+        Ok(receipt)
     }
 
     /// Reactivates the earlier ruleset `to`, which defaults to the previous one.

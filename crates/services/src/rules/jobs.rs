@@ -21,6 +21,7 @@ use tokio::sync::{mpsc, oneshot};
 use tollgate_analysis::{
     HistorySnapshot, Period, Progress, RankingOptions, Scratch,
     backtest::Backtest,
+    changes::{Baseline, ChangeLog},
     report,
     results::{BacktestResult, PackReport},
 };
@@ -261,15 +262,21 @@ impl Job {
         reinstates: bool,
         period: Period,
         ranking: RankingOptions,
-    ) -> Result<BacktestResult> {
+        baseline: Baseline,
+        stores_changes: bool,
+    ) -> Result<(BacktestResult, Option<ChangeLog>)> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
         let (views, registry) = self.snapshot()?;
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
         let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
-        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }
-            .run(&HistorySnapshot::new(&views, self.scratch()), self)?)
+        Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }.compare(
+            &HistorySnapshot::new(&views, self.scratch()),
+            self,
+            baseline,
+            stores_changes,
+        )?)
     }
 
     /// Builds the report of a pack's decisions during `period`.

@@ -3,10 +3,12 @@
 //! module is independent of wire protocols.
 
 pub mod background;
+mod case_backfill;
 pub mod conflict;
 pub mod deployment;
+mod indexing;
 pub mod jobs;
-mod pack_tests;
+pub mod pack_tests;
 
 use crate::status::node_status::ProcessMonitor;
 use std::sync::Arc;

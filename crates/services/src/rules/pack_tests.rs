@@ -1,14 +1,24 @@
 //! Runs a pack's test cases before it is deployed. They run as a [`Job`] in an empty in-memory database, for
-//! one pack at a time.
+//! one pack at a time. The cases are then stored, so that later drafts can be tested too.
 
 use super::{RulesService, jobs::Job};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use std::{sync::Arc, time::Duration};
 use tollgate_analysis::Progress;
-use tollgate_config::limits;
-use tollgate_node::calls::schema_change::SchemaRejection;
-use tollgate_registry::{Registry, pack_tests, schema_change::SchemaChange};
-use tollgate_schema::catalog::PackDef;
+use tollgate_casework::decisions::RulesetFind;
+use tollgate_config::{limits, packs};
+use tollgate_node::calls::{
+    schema_change::{SchemaRejection, run_in_background},
+    system,
+};
+use tollgate_registry::{
+    Registry,
+    pack_tests::{self, CaseOutcome},
+    schema_change::SchemaChange,
+    stored_tests::{TESTS, TestsWrite},
+};
+use tollgate_rules::{TEST_SUFFIX, model::Ruleset};
+use tollgate_schema::{catalog::PackDef, ddl};
 use tollgate_sys::clock;
 
 /// Maximum number of failures in an error message.
@@ -19,6 +29,26 @@ pub(super) async fn require_success(
     service: &Arc<RulesService>,
     pack: PackDef,
 ) -> Result<(), SchemaRejection> {
+    let outcomes = outcomes(service, pack).await?;
+    let failures = Vec::from_iter(outcomes.iter().filter_map(|case| {
+        Some(format!("\n  {:.100}: {:.200}: {:.500}", case.file, case.name, case.failure.as_ref()?))
+    }));
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let listed = failures[..failures.len().min(REPORTED_MAX)].concat();
+    Err(SchemaRejection::TestsFailed(format!(
+        "{} of {} test cases failed:{listed}",
+        failures.len(),
+        outcomes.len()
+    )))
+}
+
+/// Returns the outcome of each test case. Fails if the pack does not compile or its tests cannot run.
+pub async fn outcomes(
+    service: &Arc<RulesService>,
+    pack: PackDef,
+) -> Result<Vec<CaseOutcome>, SchemaRejection> {
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let permit = RUNNING.lock().await;
     let registry = service.router.registry();
@@ -32,7 +62,7 @@ pub(super) async fn require_success(
     outcome.await.unwrap_or_else(|error| Err(SchemaRejection::TestsFailed(error.to_string())))
 }
 
-fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<()> {
+fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>> {
     // Count CPU time, so that the outcome does not depend on the load of the server.
     let (started, mut steps) = (clock::thread_time(), 0);
     let (time_max, steps_max) =
@@ -46,11 +76,42 @@ fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<()> {
             ));
         }
         job.step().map_err(|abort| abort.to_string())
-    })?;
-    let failures = Vec::from_iter(outcomes.iter().filter_map(|case| {
-        Some(format!("\n  {:.100}: {:.200}: {:.500}", case.file, case.name, case.failure.as_ref()?))
-    }));
-    let listed = failures[..failures.len().min(REPORTED_MAX)].concat();
-    ensure!(failures.is_empty(), "{} of {} test cases failed:{listed}", failures.len(), outcomes.len());
-    Ok(())
+    });
+    Ok(outcomes?)
+}
+
+/// Returns a copy of a pack with only its test files.
+pub(super) fn tests_of(pack: &PackDef) -> PackDef {
+    let files = pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX));
+    PackDef { name: pack.name.clone(), files: files.cloned().collect() }
+}
+
+/// Stores the test files of a ruleset, if it has any. Returns a warning if that fails.
+pub(super) async fn store(service: &RulesService, ruleset: Ruleset, tests: PackDef) -> Option<String> {
+    if tests.files.is_empty() {
+        return None;
+    }
+    let call = TestsWrite { ruleset: ruleset.0, ddl: ddl::pack_text(&tests) };
+    let error = system::call(&service.router, Some(0), call).await.err()?;
+    Some(format!("the test cases were not stored, so the console cannot run them: {error}"))
+}
+
+/// Returns the test files that came with a ruleset, or else those in the pack's startup directory.
+pub async fn stored(
+    service: &RulesService,
+    pack: &str,
+    ruleset: Ruleset,
+) -> Result<Vec<(String, String)>, SchemaRejection> {
+    let call = RulesetFind { pack: TESTS.to_owned(), ruleset: ruleset.0 };
+    let stored = system::call(&service.router, Some(0), call).await?;
+    let (config, pack) = (service.config.clone(), pack.to_owned());
+    let read = move || {
+        if let Some(tests) = stored.and_then(|stored| stored.pack(&pack)) {
+            return Ok(tests.files);
+        }
+        let mut directories = config.packs.iter().filter_map(|path| path.canonicalize().ok());
+        let directory = directories.find(|path| packs::name_of(path) == pack);
+        directory.map_or(Ok(Vec::new()), |path| packs::read(&path).map(|pack| tests_of(&pack).files))
+    };
+    run_in_background(read).await?.map_err(|error| SchemaRejection::TestsFailed(format!("{error:#}")))
 }

@@ -2,20 +2,40 @@
 //! contain personal data.
 
 use std::collections::BTreeSet;
+use tollgate_casework::system_views;
 use tollgate_node::security::{Caller, PermissionDenied};
 use tollgate_registry::privileges::Permission;
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     mask::Mask,
 };
-use tollgate_sql::{Query, Verb, Write};
+use tollgate_sql::{Query, Verb, Write, system_view::ViewDefinition};
 
 pub(super) fn masks_personal(caller: &Caller) -> bool {
     !caller.privileges().has(Permission::Personal)
 }
 
 pub(super) fn check_query(caller: &Caller, catalog: &Catalog, query: &Query) -> Result<(), PermissionDenied> {
-    check_reads(caller, catalog, &query.tables())
+    let tables = query.tables();
+    for table in tables.iter().map(|id| catalog.table(*id)).filter(|table| table.is_internal()) {
+        caller.require(view_permission(&table.name), "read this system view")?;
+    }
+    check_reads(caller, catalog, &tables)
+}
+
+/// Returns the system views that the caller may read.
+pub fn readable_views(caller: &Caller) -> impl Iterator<Item = &'static ViewDefinition> {
+    system_views::definitions().filter(|view| {
+        [Permission::SqlRead, view_permission(view.table)].iter().all(|it| caller.privileges().has(*it))
+    })
+}
+
+/// Returns the permission that the system views over a table require in addition to `SQLREAD`.
+fn view_permission(table: &str) -> Permission {
+    match table {
+        "TOLLGATE_REVIEWS" | "TOLLGATE_CASES" => Permission::Review,
+        _ => Permission::Decisions,
+    }
 }
 
 fn check_reads(
@@ -47,6 +67,11 @@ pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> 
 
 /// Records in the audit log which personal columns the caller is about to read.
 pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<TableId>) {
+    for table in tables.iter().map(|id| catalog.table(*id)).filter(|table| table.is_internal()) {
+        if !masks_personal(caller) && catalog.tables.iter().any(|table| table.has_personal()) {
+            caller.audit_personal_read(&table.name);
+        }
+    }
     tables.into_iter().for_each(|table| drop(caller.mask(catalog, table)));
 }
 

@@ -12,11 +12,13 @@ pub mod system_procedures;
 mod watch;
 mod write;
 
+pub use access::readable_views;
 pub use error::{Reason, StatementError};
 pub use watch::Cancellation;
 
 use crate::status::snapshot_cache::SnapshotCache;
 use std::{sync::Arc, time::Duration};
+use tollgate_casework::system_views;
 use tollgate_config::limits;
 use tollgate_node::{
     calls::{
@@ -38,7 +40,7 @@ use tollgate_registry::{privileges::Permission, schema_change::SchemaChangeError
 use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sql::{
     Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
-    ResultSet, Script, SqlError, SqlType, Statement, Usage, Write,
+    ResultSet, Script, SqlError, SqlType, Statement, Usage, Write, system_view::SystemView,
 };
 use tollgate_sys::{
     clock,
@@ -109,15 +111,31 @@ impl Request {
     }
 
     /// Returns the planning context, with unbound parameters.
-    fn plan_context<'a>(&'a self, catalog: &'a Catalog, masks_personal: bool) -> PlanContext<'a> {
+    fn plan_context<'a>(&'a self, scope: &'a Scope) -> PlanContext<'a> {
         let (conventions, extension) = (self.conventions, self.extension.as_deref());
         PlanContext {
-            masks_personal,
+            masks_personal: scope.masks_personal,
+            system_views: &scope.system_views,
             conventions,
             extension,
             types: &self.types,
-            ..PlanContext::new(catalog)
+            ..PlanContext::new(&scope.catalog)
         }
+    }
+}
+
+/// The tables and system views as one caller sees them.
+struct Scope {
+    catalog: Arc<Catalog>,
+    system_views: Vec<Arc<dyn SystemView>>,
+    masks_personal: bool,
+}
+
+impl Scope {
+    fn new(service: &SqlService, caller: &Caller) -> Scope {
+        let (registry, masks_personal) = (service.router.registry(), access::masks_personal(caller));
+        let system_views = system_views::views(registry.policies(), registry.catalog(), masks_personal);
+        Scope { catalog: registry.catalog().clone(), system_views, masks_personal }
     }
 }
 
@@ -212,12 +230,12 @@ async fn attempt(
     caller: &Caller,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, StatementError> {
-    let catalog = service.router.registry().catalog().clone();
-    let planning = (request.clone(), catalog.clone(), service.clone(), access::masks_personal(caller));
+    let scope = Scope::new(service, caller);
+    let (catalog, planning) = (scope.catalog.clone(), (request.clone(), service.clone()));
     let watch = Watch::new(&request, caller.clone());
     let planned = plan_within_budget(service, watch, move |budget| {
-        let (request, catalog, service, masks_personal) = planning;
-        plan_groups(&request, &catalog, &service, masks_personal, budget)
+        let (request, service) = planning;
+        plan_groups(&request, &scope, &service, budget)
     });
     let (groups, _plan_memory) = planned.await?;
     caller.check_revoked()?;
@@ -310,12 +328,10 @@ pub async fn describe(
     request: Request,
 ) -> Result<Description, StatementError> {
     caller.require(Permission::SqlRead, "run SQL queries")?;
-    let (catalog, masks_personal) =
-        (service.router.registry().catalog().clone(), access::masks_personal(caller));
+    let scope = Scope::new(service, caller);
     let described = plan_within_budget(service, Watch::new(&request, caller.clone()), move |budget| {
         let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
-        let Plans { statements, parameters } =
-            tollgate_sql::plan(&script, &request.plan_context(&catalog, masks_personal))?;
+        let Plans { statements, parameters } = tollgate_sql::plan(&script, &request.plan_context(&scope))?;
         let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
         let queries: Vec<_> = statements.into_iter().map(query).collect();
         Ok::<_, SqlError>(Description {
@@ -334,14 +350,12 @@ pub async fn describe(
 /// Plans a script and groups consecutive reads and consecutive writes. Returns `None` for DDL.
 fn plan_groups(
     request: &Request,
-    catalog: &Catalog,
+    scope: &Scope,
     service: &SqlService,
-    masks_personal: bool,
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
     let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
-    let plan_context =
-        PlanContext { values: Some(&request.values), ..request.plan_context(catalog, masks_personal) };
+    let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
     let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
     let mut without_indexes = match statements.iter().any(reads_tables) {
@@ -357,6 +371,12 @@ fn plan_groups(
         match (statement, groups.last_mut()) {
             (Statement::Query(indexed), Some(Group::Read(queries))) => {
                 queries.push(read::Plans { indexed, scanning })
+            }
+            (Statement::Write(write), _)
+                if write.tables().iter().any(|id| scope.catalog.table(*id).is_internal()) =>
+            {
+                let message = "a statement that changes rows cannot read a system view; run the SELECT first";
+                return Err(SqlError::new(ErrorKind::Unsupported, message));
             }
             (Statement::Write(write), Some(Group::Write(writes))) => writes.push(write),
             (Statement::Query(indexed), _) => {

@@ -3,20 +3,30 @@
 
 use super::{Mover, homes::Homes};
 use anyhow::{Result, ensure};
-use std::collections::BTreeSet;
-use tollgate_procedures::builtin::tables::{TollgateDecisionsRef, TollgateLedgersRef};
+use std::{collections::BTreeSet, ops::Bound};
+use tollgate_casework::search::indexer;
+use tollgate_procedures::builtin::tables::{
+    TollgateComments, TollgateCommentsRef, TollgateDecisions, TollgateDecisionsRef, TollgateLedgersRef,
+};
+use tollgate_registry::stored_models;
 use tollgate_rules::{
-    decision_id, hex,
-    runtime::{stored_decision::DecisionHeader, system_tables::id_of},
+    CompiledCatalog, decision_id, hex,
+    model::{DecisionId, SystemTables},
+    runtime::{
+        cases::Case,
+        stored_decision::DecisionHeader,
+        system_tables::{IndexKey, id_of},
+    },
 };
 use tollgate_schema::{record::decode_row, row::RowRef, value::Value};
-use tollgate_storage::key;
+use tollgate_storage::{key, tier::Direction};
+use tollgate_sys::clock;
 
 const DECISIONS: &str = "TOLLGATE_DECISIONS";
 const LEDGERS: &str = "TOLLGATE_LEDGERS";
 /// The tables that this module moves. All but the first two start with the ID of a decision.
 pub(super) const TABLES: &[&str] =
-    &[DECISIONS, LEDGERS, "TOLLGATE_LABELS", "TOLLGATE_REVIEWS", "TOLLGATE_TIMERS"];
+    &[DECISIONS, LEDGERS, "TOLLGATE_LABELS", "TOLLGATE_REVIEWS", "TOLLGATE_TIMERS", "TOLLGATE_CASE_REVIEWS"];
 
 impl Mover<'_> {
     pub(super) fn decisions(&mut self, drops_duplicates: bool) -> Result<()> {
@@ -47,14 +57,57 @@ impl Mover<'_> {
                 key::push_text(Some(&id), &mut encoded);
                 let decision = mover.sources[source].reader(decisions).get(&encoded);
                 let Some(decision) = decision.filter(|_| !dropped.contains(&(source, id))) else {
-                    mover.warn("labels, reviews and timers dropped because their decision is gone", 1);
+                    let is_counted = *name != "TOLLGATE_CASE_REVIEWS";
+                    mover.warn(
+                        "labels, reviews and timers dropped because their decision is gone",
+                        is_counted.into(),
+                    );
                     return Ok(());
                 };
                 let home = mover.home_of_decision(&homes, source, decision.row())?;
                 mover.insert(home.unwrap_or(source % count), table, row)
             })?;
         }
+        self.cases(&homes, &dropped)?;
         self.ledgers(&homes)
+    }
+
+    /// Moves each case with its comments to the partition of its reviews, which rebuilds the counts.
+    fn cases(&mut self, homes: &Homes, dropped: &BTreeSet<(usize, DecisionId)>) -> Result<()> {
+        let tables = SystemTables::new(self.catalog);
+        let [decisions, comments] =
+            [TollgateDecisions::ID, TollgateComments::ID].map(|id| tables.table_id(id));
+        self.each_row("TOLLGATE_CASES", |mover, _, source, row| {
+            let (mut case, store) = (Case::from(row), mover.sources[source]);
+            let decision = |id| store.reader(decisions).get(&IndexKey::of(id).into_bytes());
+            case.members.retain(|it| !dropped.contains(&(source, it.id)) && decision(it.id).is_some());
+            let Some(first) = case.members.first().and_then(|it| decision(it.id)) else { return Ok(()) };
+            let target =
+                mover.home_of_decision(homes, source, first.row())?.unwrap_or(source % mover.targets.len());
+            case.save(&tables, &mut tables.tx(&mut mover.targets[target], clock::wall_us()))?;
+            mover.commit(target)?;
+            let subject = IndexKey::of(case.subject()).into_bytes();
+            let thread = Bound::Included(&*subject);
+            let mut rows = store.reader(comments).index_range(0, thread, thread, Direction::Forward);
+            rows.try_for_each(|row| mover.insert(target, comments, row.row()))
+        })?;
+        self.each_row("TOLLGATE_COMMENTS", |mover, table, _, row| {
+            match TollgateCommentsRef::from(row).pack() {
+                "" => mover.insert(0, table, row),
+                _ => Ok(()),
+            }
+        })
+    }
+
+    /// Carries the decision totals over. The server rebuilds the search index.
+    pub(super) fn totals(&mut self) -> Result<()> {
+        let (sources, _models) = (self.sources, stored_models::load(self.sources[0]));
+        let policies = CompiledCatalog::from(sources[0].catalog().clone()).policies();
+        let tables = SystemTables::new(self.catalog);
+        indexer::repartition(&policies, sources, self.targets.len(), |target, change| {
+            change(&mut tables.tx(&mut self.targets[target], 0))?;
+            self.commit(target)
+        })
     }
 
     fn ledgers(&mut self, homes: &Homes) -> Result<()> {

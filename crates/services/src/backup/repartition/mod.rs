@@ -110,6 +110,7 @@ impl Repartition {
         };
         tables().filter(|(id, _)| rows(*id) > 0).try_for_each(|(id, table)| mover.table(id, table))?;
         mover.decisions(self.drops_duplicate_ids)?;
+        mover.totals()?;
         mover.streams()?;
         mover.topics()?;
         if catalog.find("TOLLGATE_LISTS").is_some() {
@@ -169,14 +170,23 @@ impl Mover<'_> {
             | "TOLLGATE_SCHEMAS"
             | "TOLLGATE_RULESETS"
             | "TOLLGATE_DEPLOYMENTS"
+            | "TOLLGATE_DRAFTS"
             | "TOLLGATE_FORMER_ENTRIES"
             | "TOLLGATE_RUNS"
             | "TOLLGATE_ACCOUNTS"
+            | "TOLLGATE_WEBHOOKS"
+            | "TOLLGATE_DELIVERIES"
             | "TOLLGATE_MODELS"
             | "TOLLGATE_MODEL_CHUNKS" => self.route(name, |_, _| 0),
             "TOLLGATE_GROUPS" => self.route(name, |_, row| {
                 ring.partition_of_bytes(TollgateGroupsRef::from(row).group_id().as_bytes()).into()
             }),
+            // Cases move with their decisions.
+            "TOLLGATE_CASES" | "TOLLGATE_CASE_COUNTS" | "TOLLGATE_COMMENTS" => Ok(()),
+            // See `Mover::totals`.
+            "TOLLGATE_INDEXER" | "TOLLGATE_RELABELED" | "TOLLGATE_SEARCH_BLOCKS" | "TOLLGATE_TOTALS" => {
+                Ok(())
+            }
             "TOLLGATE_SESSIONS" => self.sessions(id),
             // A backfill is idempotent, so it can start over.
             BACKFILLS => self.each_row(name, |mover, _, _, row| {

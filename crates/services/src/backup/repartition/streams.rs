@@ -90,9 +90,12 @@ impl Mover<'_> {
         self.each_row(OFFSETS, |mover, table, _, row| {
             let it = TollgateOffsetsRef::from(row);
             let declared = catalog.topics.iter().find(|topic| topic.name == it.topic());
-            if let Some(TopicSource::Stream(name)) = declared.map(|topic| &topic.source)
-                && let Some(stream) = stream_named(name)
-            {
+            let stream = match declared.map(|topic| &topic.source) {
+                Some(TopicSource::Stream(name)) => stream_named(name),
+                Some(_) => None,
+                None => stream_named(it.topic()).filter(|id| catalog.table(*id).is_notification_stream()),
+            };
+            if let Some(stream) = stream {
                 let reader = Reader::Group { group: it.group_id().into(), topic: it.topic().into() };
                 add(stream, reader, table, it.part() as usize, it.next_offset(), it.at());
                 return Ok(());
@@ -104,7 +107,7 @@ impl Mover<'_> {
 
     fn stream(&mut self, id: TableId, readers: &mut Readers) -> Result<()> {
         let (table, sources) = (self.catalog.table(id), self.sources);
-        if table.is_internal() {
+        if !table.is_readable_stream() {
             // The audit log is in partition 0, and its hash chain includes the offsets.
             self.targets[0].reset_stream(id, sources[0].stream_bounds(id).0);
         } else if let Some(end @ 1..) = sources.iter().map(|store| store.stream_bounds(id).1).max() {

@@ -127,11 +127,19 @@ fn every_system_table_has_a_placement() {
         let mut stores = empty("");
         let value = |column: &tollgate_schema::catalog::ColumnDef| match column.column_type.fixed_width() {
             Some(_) => Value::BigInt(0),
+            None if column.name == "ID" => Value::from("00".repeat(16).as_str()),
             None => Value::from("00"),
         };
         insert(&mut stores[0], &table.name, &Vec::from_iter(table.columns.iter().map(value)), 0);
         let (stores, _) = convert(&stores, 2, false).unwrap();
-        let is_dropped = ["TOLLGATE_PRODUCERS", "TOLLGATE_EXPORTS"].contains(&&*table.name);
+        // The decision index is rebuilt. Totals are merged, which takes valid rows (tests/workbench).
+        let is_rebuilt =
+            ["TOLLGATE_RELABELED", "TOLLGATE_SEARCH_BLOCKS", "TOLLGATE_TOTALS"].contains(&&*table.name);
+        // A case moves with its decisions, and this one has none.
+        let is_orphaned =
+            ["TOLLGATE_CASES", "TOLLGATE_CASE_COUNTS", "TOLLGATE_COMMENTS"].contains(&&*table.name);
+        let is_dropped =
+            is_rebuilt || is_orphaned || ["TOLLGATE_PRODUCERS", "TOLLGATE_EXPORTS"].contains(&&*table.name);
         assert_eq!(
             stores.iter().all(|store| rows(store, &table.name).is_empty()),
             is_dropped,

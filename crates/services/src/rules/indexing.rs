@@ -1,0 +1,96 @@
+//! Schedules the steps of the decision indexer on the leader. Reads cover a small backlog themselves, so the
+//! indexer waits for a full batch of decisions, and makes no calls while nothing changes.
+
+use super::RulesService;
+use std::{sync::Arc, time::Duration};
+use tokio::time::sleep;
+use tollgate_casework::search::indexer::{IndexStep, STEP_WORK};
+use tollgate_node::{
+    calls::{CallError, system::SystemCalls},
+    runtime::mailbox::RunOn,
+};
+use tollgate_registry::Registry;
+use tollgate_sys::clock;
+
+const TICK: Duration = Duration::from_millis(50);
+const IDLE_TICK: Duration = Duration::from_millis(250);
+/// The longest time for which a change waits for a batch to fill.
+const DELAY_MAX: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+/// The average number of changes per partition that starts a round.
+const BATCH: u64 = STEP_WORK as u64 / 2;
+/// The cost of a label or an imported event relative to that of a decision.
+const REVISION_WEIGHT: u64 = 8;
+/// The maximum number of steps that a round queues in a partition.
+const STEPS_MAX: u64 = 16;
+
+/// Keeps the index up to date. Never returns.
+pub(super) async fn run(service: &RulesService) {
+    // A leader of an earlier release would not record label changes and imports.
+    while service.change_control.require_upgrade_complete().is_err() {
+        sleep(RETRY_DELAY).await;
+    }
+    let all = Vec::from_iter(0..service.router.ring().partitions());
+    let (mut registry, mut behind) = (service.router.registry(), Vec::new());
+    // The first round is due at once, because the previous leader may have left a backlog.
+    let (mut seen, mut due) = (0, delay(&registry).map(|_| clock::now()));
+    loop {
+        let next_change = service.schema_changes.next_change();
+        let (current, started) = (service.router.registry(), clock::now());
+        if !Arc::ptr_eq(&current, &registry) {
+            // Recompiled policies count from zero.
+            due = delay(&registry).map(|_| started).or(due);
+            (registry, seen) = (current, 0);
+        }
+        let arrived = changes(&registry).saturating_sub(seen);
+        match delay(&registry) {
+            Some(delay) if arrived > 0 => due = due.or(Some(started + delay)),
+            None if due.is_none() && behind.is_empty() => next_change.await,
+            _ => {}
+        }
+        let mut steps = 1;
+        if due.is_some_and(|due| due <= started) || arrived >= BATCH * all.len() as u64 {
+            // Under load, a round waits behind many calls, so it must take on more than they add.
+            steps += arrived.checked_div(BATCH * behind.len() as u64).unwrap_or(0);
+            (behind, seen, due) = (all.clone(), seen + arrived, None);
+        }
+        match round(service, &behind, steps.min(STEPS_MAX)).await {
+            Ok(rest) => behind = rest,
+            Err(error) if error.is_temporary() || service.router.is_refusing() => sleep(RETRY_DELAY).await,
+            Err(error) => {
+                tracing::warn!(%error, "cannot index decisions; will retry");
+                sleep(DELAY_MAX).await;
+            }
+        }
+        let tick = if arrived == 0 { IDLE_TICK } else { TICK };
+        // A backfill leaves about half of the time to clients.
+        sleep(if behind.is_empty() { tick } else { started.elapsed().min(TICK) }).await;
+    }
+}
+
+/// Returns the weighted number of decisions, labels and imports since the policies were compiled.
+fn changes(registry: &Registry) -> u64 {
+    let stats = registry.policies().iter().map(|policy| &policy.stats);
+    stats.map(|stats| stats.counters.decisions() + REVISION_WEIGHT * stats.revisions()).sum()
+}
+
+/// Returns how long a decision may wait without expiring uncounted, or `None` if no policy stores decisions.
+fn delay(registry: &Registry) -> Option<Duration> {
+    let storing = registry.policies().iter().filter(|policy| policy.stores_decisions());
+    let ttl_us = storing.map(|it| it.event.ttl.as_ref().map_or(i64::MAX, |ttl| ttl.period_us)).min()?;
+    Some(DELAY_MAX.min(Duration::from_micros(ttl_us.unsigned_abs() / 4)))
+}
+
+/// Runs `steps` steps in each of the partitions, and returns those that are still behind.
+async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result<Vec<u16>, CallError> {
+    let (mut calls, mut last) = (SystemCalls::new(&service.router), Vec::new());
+    for _ in 0..steps {
+        let add = |partition: &u16| calls.add(Some(*partition), &IndexStep { work: STEP_WORK });
+        last = partitions.iter().map(add).collect::<Result<_, _>>()?;
+    }
+    let (mut results, mut behind) = (calls.submit(RunOn::Owner).await?.results().await?, Vec::new());
+    for (partition, handle) in partitions.iter().zip(last) {
+        behind.extend(results.take(handle)?.then_some(*partition));
+    }
+    Ok(behind)
+}
