@@ -31,6 +31,17 @@ const member = (member, role, more) => ({
   ...more,
 });
 
+/** Waits until the page's header shows each of the texts. */
+async function summary(page, ...texts) {
+  for (const text of texts) await page.locator(".page-header").getByText(text, { exact: true }).waitFor();
+}
+
+/** Accepts a completion with Tab. */
+async function complete(page, name) {
+  await page.getByRole("option", { name, exact: true, selected: true }).waitFor();
+  await page.keyboard.press("Tab");
+}
+
 async function runSql(page, statement) {
   await write(page, page.getByRole("textbox", { name: "Statement" }), statement);
   await page.keyboard.press("Control+Enter");
@@ -39,19 +50,19 @@ async function runSql(page, statement) {
 const checks = {
   async "streams can be browsed by keyboard and a blocked export is reported"() {
     const { page, close } = await open(`${node.base}/console/streams`);
-    await heading(
-      page,
-      /^Export alerts of CARD_ALERT_EXPORT is waiting for its destination \(30 rows behind\)/,
-    );
+    await page
+      .getByText("Export alerts of CARD_ALERT_EXPORT is waiting for its destination (30 rows behind)")
+      .waitFor();
     await checkAppearance(page, "streams");
     await page.keyboard.press("j");
     await page.keyboard.press("Enter");
-    await heading(page, "CARD_ALERT_EXPORT: 30 rows written, 30 retained");
+    await heading(page, "CARD_ALERT_EXPORT");
+    await page.getByText("30 rows written, 30 retained").waitFor();
     await checkAppearance(page, "stream");
     const { partitions } = (await node.get("/api/v1/streams")).streams[0];
     const { partition } = partitions.find((item) => item.next_offset > 0);
     await press(page, page.getByRole("link", { name: `Partition ${partition}` }));
-    await press(page, page.getByRole("link", { name: "Older rows" }));
+    await press(page, page.getByRole("button", { name: "Older rows" }));
     await page.getByRole("cell", { name: `${partition}:0`, exact: true }).waitFor();
     await page.goto(`${node.base}/console/streams/trips`);
     await page.getByText("No rows.").waitFor();
@@ -62,15 +73,14 @@ const checks = {
     const { page, close } = await open(`${node.base}/console/sql?query=DELETE+FROM+cards`);
     const editor = page.getByRole("textbox", { name: "Statement" });
     await write(page, editor, "SELECT card_id, name, expires, bal");
-    await page.keyboard.press("Tab");
-    await page.keyboard.insertText(" FROM card");
-    await page.getByRole("button", { name: "card_events" }).first().waitFor();
-    const names = await page.locator(".names button").allTextContents();
-    for (let index = 0; index < names.indexOf("cards"); index += 1) await page.keyboard.press("ArrowDown");
-    await page.keyboard.press("Tab");
-    assert.equal(await editor.inputValue(), "SELECT card_id, name, expires, balance FROM cards");
+    await complete(page, "balance");
+    await page.keyboard.insertText(" FROM card_e");
+    await complete(page, "card_events");
+    for (const _ of "_events") await page.keyboard.press("Backspace");
+    await page.keyboard.insertText("s");
+    assert.equal(await editor.textContent(), "SELECT card_id, name, expires, balance FROM cards");
     await page.keyboard.press("Control+Enter");
-    await heading(page, /^1 row in/);
+    await page.getByText(/^1 row in/).waitFor();
     await checkAppearance(page, "sql");
     const [file] = await Promise.all([
       page.waitForEvent("download"),
@@ -92,11 +102,17 @@ const checks = {
     await runSql(page, "CREATE TABLE big (n BIGINT)");
     await page.getByRole("button", { name: "big", exact: true }).waitFor();
     await runSql(page, "INSERT INTO big VALUES (9007199254740993)");
-    await heading(page, /^1 row changed/);
+    await page.getByText(/^1 row changed/).waitFor();
     await runSql(page, "SELECT * FROM big");
     await page.getByRole("cell", { name: "9007199254740993" }).waitFor();
     await press(page, page.getByRole("button", { name: "SELECT nothing FROM cards" }));
-    assert.equal(await editor.inputValue(), "SELECT nothing FROM cards");
+    assert.equal(await editor.textContent(), "SELECT nothing FROM cards");
+
+    await page.getByRole("button", { name: "tollgate.reviews" }).waitFor();
+    await write(page, editor, "SELECT * FROM tollgate.rev");
+    await complete(page, "reviews");
+    await page.keyboard.press("Control+Enter");
+    await page.getByText("No rows returned.").waitFor();
 
     const rows = `[${"[7],".repeat(999_999)}[7]]`;
     const body = `{"status":"ok","results":[{"columns":[{"name":"N","type":"BIGINT"}],"rows":${rows}}]}`;
@@ -108,7 +124,7 @@ const checks = {
 
   async "a snapshot is taken by keyboard, and its command is shown"() {
     const { page, close } = await open(`${node.base}/console/cluster`);
-    await heading(page, /^Export alerts/);
+    await summary(page, "Warning", /^Export alerts/);
     await press(page, page.getByRole("button", { name: "Take snapshot" }));
     await page.getByRole("dialog").getByText(`curl -X POST ${node.base}/api/v1/admin/snapshot`).waitFor();
     await checkAccessibility(page);
@@ -129,10 +145,14 @@ const checks = {
       `${node.base}/console/cluster`,
       support.intercepting(/v1\/status/, (route) => route.fulfill({ json: status })),
     );
-    await heading(page, "Healthy: 3 nodes, leader n1");
+    await summary(page, "Healthy", "3 nodes, leader n1");
     nodes[1] = member(2, "follower", { is_alive: false, is_caught_up: false });
     nodes[2] = member(3, "follower", { impediment: "clock", clock_offset_ms: 4100 });
-    await heading(page, "n2 is unreachable. One more failure will cause an outage. (+1 more issue)");
+    await summary(
+      page,
+      "Critical",
+      "n2 is unreachable. One more failure will cause an outage. (+1 more issue)",
+    );
     await checkAppearance(page, "cluster");
     await checkTree(page, "cluster", (tree) =>
       tree.slice(tree.indexOf('  - region "Issues"'), tree.indexOf('  - list "This node"')).trimEnd(),
@@ -147,7 +167,7 @@ const checks = {
     await page.getByRole("alert").getByText("not n2.").waitFor();
     await page.keyboard.press("Escape");
     nodes[2].is_alive = false;
-    await heading(page, /^The cluster has no leader and cannot serve calls/);
+    await summary(page, /^The cluster has no leader and cannot serve calls/);
     status.backup = { last_success_us: 0, error: "the bucket is gone", pruning_error: null };
     await page.getByText(/^No successful backup\. .* the bucket is gone\.$/).waitFor();
     await close(["409"]);

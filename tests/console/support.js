@@ -6,8 +6,9 @@
 //
 //   ONLY=text        Runs only the tests whose names contain the text.
 //   UPDATE_EXPECT=1  Rewrites the `.tree` snapshots.
-//   FROM_DISK=1      Serves the pages from crates/api-http/console, so that edits need no rebuild.
 //   PATIENCE_MS=n    Sets the timeout for each wait.
+//
+// To test edits without a rebuild, set TOLLGATE_CONSOLE_DIR to the absolute path of crates/api-http/console.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -18,10 +19,8 @@ const os = require("node:os");
 const path = require("node:path");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { promisify } = require("node:util");
-const zlib = require("node:zlib");
 const axe = require("axe-core");
 const { chromium } = require("playwright-core");
-const { file } = require("./server");
 
 const [screenshotDirectory, program] = process.argv.slice(2).map((provided) => path.resolve(provided));
 
@@ -47,13 +46,6 @@ const serverLogs = [];
 /** Registers a cleanup function to run after all tests. */
 const atEnd = (cleanup) => cleanups.push(cleanup);
 
-function fromDisk(route) {
-  const found = file(new URL(route.request().url()).pathname.slice("/console/".length));
-  if (!found) return route.fulfill({ status: 404 });
-  const { "Content-Encoding": _, ...headers } = found.headers;
-  return route.fulfill({ headers, body: zlib.gunzipSync(found.body) });
-}
-
 /** Runs in the page. The console abandons a request after ten seconds, which a busy machine can exceed. */
 function extendRequestTimeouts(ms) {
   AbortSignal.timeout = AbortSignal.timeout.bind(AbortSignal, ms);
@@ -68,7 +60,6 @@ async function open(address, { now, prepare, ...options } = {}) {
   const context = await browser.newContext({ ...VIEW, ...options });
   context.setDefaultTimeout(TIMEOUT_MS);
   await context.addInitScript(extendRequestTimeouts, TIMEOUT_MS);
-  if (process.env.FROM_DISK) await context.route((url) => url.pathname.startsWith("/console/"), fromDisk);
   const page = await context.newPage();
   const errors = [];
   const { origin } = new URL(address);
@@ -101,9 +92,10 @@ async function tabTo(page, locator) {
   const nextKey = () =>
     element.evaluate((target) => {
       if (!target.isConnected) return "replaced";
-      if (target === document.activeElement) return "here";
+      const { activeElement, host = target } = target.getRootNode();
+      if (target === activeElement) return "here";
       const isBefore =
-        target.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING;
+        host.compareDocumentPosition(document.activeElement) & Node.DOCUMENT_POSITION_FOLLOWING;
       return isBefore ? "Shift+Tab" : "Tab";
     });
   for (let presses = 0; presses < 200; presses += 1) {
@@ -190,14 +182,14 @@ async function checkStates(base, pages, options) {
     let state = (route) => released.then(() => route.fulfill(FORBIDDEN));
     await page.route(pattern, (route) => state(route));
     await page.goto(base + address);
-    await page.getByText("Loading…").waitFor();
+    await page.getByText("Loading…").first().waitFor();
     respond();
-    await page.getByText("Permission denied: ann lacks the required role.").waitFor();
+    await page.getByText("Permission denied: ann lacks the required role.").first().waitFor();
     state = (route) => route.abort("connectionrefused");
     await page.reload();
-    await page.getByRole("status").getByText("Cannot reach this node.").waitFor();
+    await page.getByRole("status").getByText("Cannot reach this node.").first().waitFor();
     state = (route) => route.fulfill({ ...BUSY, headers: { "Retry-After": "0.1" } });
-    await page.getByText("Server busy").waitFor();
+    await page.getByText("Server busy").first().waitFor();
     await page.unroute(pattern);
     await page.getByRole("heading", { level: 2 }).first().waitFor();
   }
@@ -245,7 +237,7 @@ function start(directory, ...args) {
 /** Starts `tollgate demo` and waits for it to print the console's URL. */
 async function demo(...options) {
   const ports = PORTS.flatMap((name) => [`--${name}-port`, "0"]);
-  const { whileRunning, kill } = start(newDirectory(), "demo", ...ports, ...options);
+  const { whileRunning, kill } = start(newDirectory(), "demo", ...options, ...ports);
   const [, base] = await whileRunning((log) => /the console is at (http:\S+?)\/\s/.exec(log));
   return { base, kill };
 }

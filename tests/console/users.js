@@ -38,14 +38,14 @@ const checks = {
     await checkAppearance(page, "admin-open");
     await setPassword(page, FIRST);
     await page.keyboard.press("Enter");
-    await heading(page, "1 active user");
+    await page.getByText("1 active user").waitFor();
     assert.equal((await fetch(`${node.base}/api/v1/streams`)).status, 401);
   },
 
   async "a role and a user are added by keyboard"() {
     const { page } = administrator;
     await press(page, page.getByRole("link", { name: "Roles" }));
-    await heading(page, /\(0 custom\)/);
+    await page.getByText("(0 custom)").waitFor();
     await page.keyboard.press("a");
     await page.keyboard.insertText("tills");
     await tick(page, /^STREAMREAD/);
@@ -57,14 +57,15 @@ const checks = {
     await checkAppearance(page, "admin-roles");
 
     await press(page, page.getByRole("link", { name: "Users" }));
-    await heading(page, "1 active user");
+    await page.getByText("1 active user").waitFor();
     await page.keyboard.press("a");
     await page.keyboard.insertText("ann");
     await setPassword(page, SECOND);
     await tick(page, /^tills/);
     await support.saveScreenshot(page, "admin-user-dialog");
     await page.keyboard.press("Enter");
-    await heading(page, "2 active users");
+    await page.getByText("User ann added.").waitFor();
+    await page.getByText("2 active users").waitFor();
     await checkAppearance(page, "admin");
     await checkTree(page, "admin");
   },
@@ -75,7 +76,8 @@ const checks = {
     await page.getByText("Incorrect username or password.").waitFor();
     await checkAppearance(page, "login");
     await logIn(page, "ann", SECOND);
-    await heading(page, /^FRAUD: 0 rows written/);
+    await heading(page, "FRAUD");
+    await page.getByText(/^0 rows written/).waitFor();
     assert.deepEqual(
       await page.getByRole("navigation", { name: "Pages" }).getByRole("link").allTextContents(),
       ["Streams"],

@@ -15,7 +15,8 @@ use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use std::{
     io::Write as _,
-    sync::{Arc, LazyLock},
+    path::PathBuf,
+    sync::{Arc, LazyLock, OnceLock},
 };
 
 const HOME: &str = "/console/";
@@ -23,42 +24,57 @@ const HOME: &str = "/console/";
 /// The document served for every page. Routing happens in the browser.
 const PAGE: &str = "index.html";
 
-/// The first path segments of the console's pages. Other paths return 404.
-const PAGES: &[&str] = &[
-    "", "about", "account", "admin", "cluster", "find", "lists", "login", "review", "rules", "sql", "start",
-    "streams", "why",
-];
-
 /// The content security policy, which allows only same-origin resources and forbids framing.
 const POLICY: &str = include_str!("../console/content-security-policy").trim_ascii();
 
-macro_rules! files {
-    ($($name:literal)*) => {
-        &[$(($name, include_str!(concat!("../console/", $name)))),*]
-    };
+/// The paths and contents of the files in `console/`, sorted by path. See `build.rs`.
+const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/console_files.rs"));
+
+/// The entries of `FILES`, each prepared when it is first requested.
+static ASSETS: [OnceLock<Asset>; FILES.len()] = [const { OnceLock::new() }; FILES.len()];
+
+/// The directory that a debug build serves in place of the embedded files, so that edits need no rebuild.
+static DIRECTORY: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
+    std::env::var_os("TOLLGATE_CONSOLE_DIR").filter(|_| cfg!(debug_assertions)).map(PathBuf::from)
+});
+
+/// A file that is ready to be served.
+#[derive(Clone)]
+struct Asset {
+    content_type: &'static str,
+    etag: String,
+    plain: Bytes,
+    gzipped: Bytes,
 }
 
-/// File names and contents, sorted by name.
-const FILES: &[(&str, &str)] = files![
-    "about.js" "account.js" "admin.js" "admin_audit.js" "casework.js" "chart.js" "cluster.js" "components.js"
-    "decision_list.js" "dialog.js" "dom.js" "feed.js" "find.js" "format.js" "history.js" "http.js" "icon.svg"
-    "index.html" "issues.js" "ledgers.js" "links.js" "lists.js" "live.js" "login.js" "main.js" "node.css"
-    "outcomes.js" "page_controller.js" "pages.js" "permissions.js" "review.js" "review_case.js"
-    "review_results.js" "review_verdict.js" "rule_hits.js" "rules.css" "rules.js" "rules_backtest.js"
-    "rules_deploy.js" "rules_draft.js" "rules_editor.js" "rules_history.js" "rules_pack.js"
-    "rules_performance.js" "samples.js" "session.js" "sql.js" "sql_calls.js" "start.js" "start_examples.js"
-    "start_snippets.js" "streams.js" "style.css" "timeline.js" "upload.js" "why.js" "windows.js"
-];
+impl Asset {
+    fn new(path: &str, plain: Bytes) -> Asset {
+        let etag = format!("W/\"{:08x}\"", crc32c::crc32c(&plain));
+        Asset { content_type: content_type(path), etag, gzipped: gzip(&plain), plain }
+    }
 
-/// The gzip-compressed contents of `FILES`, about a third of the original size.
-static COMPRESSED: LazyLock<Vec<Bytes>> =
-    LazyLock::new(|| FILES.iter().map(|(_, text)| compressed(text)).collect());
+    fn find(path: &str) -> Option<Asset> {
+        if let Some(directory) = &*DIRECTORY {
+            return Asset::read(directory, path);
+        }
+        let index = FILES.binary_search_by_key(&path, |(name, _)| name).ok()?;
+        Some(ASSETS[index].get_or_init(|| Asset::new(path, FILES[index].1.into())).clone())
+    }
+
+    /// Reads a file from `directory`. Returns `None` for paths that could lead out of it.
+    fn read(directory: &std::path::Path, path: &str) -> Option<Asset> {
+        if path.split('/').any(|segment| segment.is_empty() || segment.starts_with('.')) {
+            return None;
+        }
+        Some(Asset::new(path, std::fs::read(directory.join(path)).ok()?.into()))
+    }
+}
 
 pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
     Router::new()
         .route("/", get(root))
         .route("/console", get(|| async { Redirect::permanent(HOME) }))
-        .route(HOME, get(|headers: HeaderMap| async move { serve_file(PAGE, &headers) }))
+        .route(HOME, get(|uri: Uri, headers: HeaderMap| show(Path(PAGE.into()), uri, headers)))
         .route("/console/{*path}", get(show))
 }
 
@@ -73,47 +89,59 @@ async fn root(Extension(api): Extension<Arc<ApiDescription>>, headers: HeaderMap
 
 async fn show(Path(path): Path<String>, uri: Uri, headers: HeaderMap) -> Response {
     let first = path.split('/').next().unwrap_or_default();
-    if FILES.iter().any(|(name, _)| *name == path) {
-        serve_file(&path, &headers)
-    } else if PAGES.contains(&first) {
-        serve_file(PAGE, &headers)
+    let page = || Asset::find(&format!("pages/{first}/index.js")).and_then(|_| Asset::find(PAGE));
+    if let Some(asset) = Asset::find(&path).or_else(page) {
+        serve(asset, &headers)
+    } else if let Some(location) = moved_to(&uri) {
+        Redirect::permanent(&location).into_response()
     } else {
         ApiError::not_found(format!("path {} not found", uri.path())).into_response()
     }
 }
 
-/// Serves an embedded file. Browsers must revalidate on every load, so upgrades take effect immediately.
-fn serve_file(name: &str, request_headers: &HeaderMap) -> Response {
-    let index =
-        FILES.iter().position(|(known, _)| *known == name).expect("the caller checked that the file exists");
-    let text = FILES[index].1;
+/// Returns the current URL of a page that has been renamed, so that saved links keep working.
+fn moved_to(uri: &Uri) -> Option<String> {
+    let segments: Vec<&str> = uri.path().strip_prefix(HOME)?.split('/').collect();
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    Some(match segments.as_slice() {
+        ["why", id @ ..] => format!("{HOME}decisions/{}{query}", id.join("%2F")),
+        ["about", kind, key @ ..] => format!("{HOME}entities/{}?kind={kind}", key.join("%2F")),
+        ["review", rest @ ..] => format!("{HOME}cases/{}{query}", rest.join("/")),
+        ["find"] => format!("{HOME}search{}", query.replace("?for=", "?q=")),
+        ["start", ..] => format!("{HOME}setup?tab=send"),
+        _ => return None,
+    })
+}
+
+/// Serves a file. Browsers must revalidate on every load, so upgrades take effect immediately.
+fn serve(asset: Asset, request_headers: &HeaderMap) -> Response {
+    let Asset { content_type, etag, plain, gzipped } = asset;
     let header_contains = |name: HeaderName, word: &str| {
         request_headers
             .get(name)
             .and_then(|value| value.to_str().ok())
             .is_some_and(|value| value.contains(word))
     };
-    let tag = format!("W/\"{:08x}\"", crc32c::crc32c(text.as_bytes()));
     let headers = [
-        (header::CONTENT_TYPE, content_type(name)),
+        (header::CONTENT_TYPE, content_type),
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::REFERRER_POLICY, "same-origin"),
         (header::CACHE_CONTROL, "no-cache"),
         (header::VARY, "accept-encoding"),
-        (header::ETAG, &tag),
+        (header::ETAG, &etag),
     ];
-    if header_contains(header::IF_NONE_MATCH, &tag) {
+    if header_contains(header::IF_NONE_MATCH, &etag) {
         (StatusCode::NOT_MODIFIED, headers).into_response()
     } else if header_contains(header::ACCEPT_ENCODING, "gzip") {
-        (headers, [(header::CONTENT_ENCODING, "gzip")], COMPRESSED[index].clone()).into_response()
+        (headers, [(header::CONTENT_ENCODING, "gzip")], gzipped).into_response()
     } else {
-        (headers, text).into_response()
+        (headers, plain).into_response()
     }
 }
 
-fn compressed(text: &str) -> Bytes {
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::best());
-    let written = encoder.write_all(text.as_bytes()).and_then(|()| encoder.finish());
+fn gzip(bytes: &[u8]) -> Bytes {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
+    let written = encoder.write_all(bytes).and_then(|()| encoder.finish());
     written.expect("writing to a Vec cannot fail").into()
 }
 
@@ -130,41 +158,76 @@ fn content_type(name: &str) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::{fs, path::Path};
+    use std::{collections::BTreeSet, path::Path};
 
-    /// The compressed size budget of the initial page load. The decisions that it fetches add about as much.
-    const BYTES_MAX: usize = 50_000;
-
-    #[test]
-    fn all_console_files_are_embedded() {
-        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
-        let entries = fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().file_name());
-        let mut found: Vec<String> = entries.map(|name| name.into_string().unwrap()).collect();
-        found.retain(|name| name != "content-security-policy");
-        found.sort();
-        assert_eq!(found, FILES.iter().map(|(name, _)| *name).collect::<Vec<_>>());
+    /// Returns the paths of the modules that a file imports statically.
+    fn imports(path: &str, text: &str) -> Vec<String> {
+        let resolve = |relative: &str| {
+            let mut segments: Vec<&str> = path.split('/').collect();
+            segments.truncate(segments.len() - 1 - relative.matches("../").count());
+            segments.push(relative.trim_start_matches(['.', '/']));
+            segments.join("/")
+        };
+        let specifiers = text.split(" from \"").skip(1).filter_map(|rest| rest.split('"').next());
+        specifiers.filter(|specifier| specifier.starts_with('.')).map(resolve).collect()
     }
 
-    /// Checks that `index.html` preloads every module that the first page imports. Each module that is not
-    /// preloaded costs an extra round trip.
+    fn gzipped_size<'a>(paths: impl Iterator<Item = &'a str>) -> usize {
+        paths.map(|path| Asset::find(path).unwrap().gzipped.len()).sum()
+    }
+
     #[test]
-    fn initial_load_is_small_and_preloaded() {
-        let page = FILES.iter().find(|(name, _)| *name == PAGE).unwrap().1;
-        let is_first = |name: &str| name == PAGE || page.contains(&format!("\"/console/{name}\""));
-        let first = || FILES.iter().zip(COMPRESSED.iter()).filter(|((name, _), _)| is_first(name));
-        for ((name, text), _) in first() {
-            for imported in text.split("from \"./").skip(1).filter_map(|rest| rest.split('"').next()) {
-                assert!(is_first(imported), "{name} imports {imported}, which {PAGE} does not preload");
+    fn every_import_is_embedded() {
+        for (path, text) in FILES {
+            for import in imports(path, text) {
+                assert!(FILES.iter().any(|(name, _)| *name == import), "{path} imports the missing {import}");
             }
         }
-        assert!(is_first("live.js") && !is_first("why.js"));
-        assert!(first().map(|(_, bytes)| bytes.len()).sum::<usize>() < BYTES_MAX);
+    }
+
+    #[test]
+    fn shell_is_small_and_preloaded() {
+        let (mut loaded, mut pending) = (BTreeSet::new(), vec!["main.js".to_string()]);
+        while let Some(path) = pending.pop() {
+            let (path, text) = FILES.iter().find(|(name, _)| *name == path).unwrap();
+            if loaded.insert(*path) {
+                pending.extend(imports(path, text));
+            }
+        }
+        // Each module that is not preloaded can cost an extra round trip.
+        let page = include_str!("../console/index.html");
+        for path in &loaded {
+            assert!(page.contains(&format!("\"/console/{path}\"")), "{PAGE} does not preload {path}");
+        }
+        let libraries: Vec<_> = loaded.iter().copied().filter(|path| path.starts_with("vendor/")).collect();
+        assert_eq!(libraries, ["vendor/preact.js"]);
+        let size = gzipped_size(loaded.into_iter());
+        assert!(size < 50_000, "{size} bytes");
+    }
+
+    #[test]
+    fn vendored_libraries_fit_their_budget() {
+        let size =
+            gzipped_size(FILES.iter().map(|(path, _)| *path).filter(|path| path.starts_with("vendor/")));
+        assert!((100_000..190_000).contains(&size), "{size} bytes");
+    }
+
+    #[test]
+    fn development_directory_cannot_be_escaped() {
+        let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("console");
+        assert!(Asset::read(&directory, "lib/http.js").is_some());
+        for path in
+            ["../Cargo.toml", "lib/../../Cargo.toml", concat!(env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")]
+        {
+            assert!(Asset::read(&directory, path).is_none(), "{path}");
+        }
     }
 
     #[test]
     fn files_are_gzipped_when_accepted() {
         let browser = HeaderMap::from_iter([(header::ACCEPT_ENCODING, "gzip, deflate, br".parse().unwrap())]);
-        assert_eq!(serve_file(PAGE, &browser).headers()[header::CONTENT_ENCODING], "gzip");
-        assert!(!serve_file(PAGE, &HeaderMap::new()).headers().contains_key(header::CONTENT_ENCODING));
+        let page = Asset::find(PAGE).unwrap();
+        assert_eq!(serve(page.clone(), &browser).headers()[header::CONTENT_ENCODING], "gzip");
+        assert!(!serve(page, &HeaderMap::new()).headers().contains_key(header::CONTENT_ENCODING));
     }
 }

@@ -25,6 +25,7 @@ const CORE: &[&str] = &[
     "cluster/src/consensus/",
     "cluster/src/replica/",
     "crates/analysis/src/",
+    "crates/authoring/src/",
     "crates/casework/src/",
     "crates/cel/src/",
     "crates/engine/src/",

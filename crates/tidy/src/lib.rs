@@ -67,7 +67,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("this crate is in crates/").into()
 }
 
-/// Returns all text files in the repository, excluding build output and data directories.
+/// Returns all text files in the repository, excluding vendored bundles, build output and data directories.
 fn sources() -> Vec<Source> {
     let mut sources = Vec::new();
     collect(&root(), &mut sources);
@@ -86,7 +86,7 @@ fn collect(directory: &Path, sources: &mut Vec<Source>) {
         // Build output, and the data directories that `serve` and `demo` create.
         let is_output = path.is_dir()
             && (name.starts_with("target") || name.starts_with("tollgate-") || name.ends_with("-data"));
-        if hidden || is_generated || is_output {
+        if hidden || is_generated || is_output || path.ends_with("console/vendor") {
             continue;
         }
         if path.is_dir() {

@@ -4,7 +4,7 @@ use crate::{Source, assert_no_violations, sources};
 
 const COLUMNS_MAX: usize = 110;
 const LINES_MAX: usize = 800;
-const CODE_EXTENSIONS: [&str; 6] = ["rs", "sql", "py", "java", "sh", "toml"];
+const CODE_EXTENSIONS: [&str; 8] = ["rs", "js", "css", "sql", "py", "java", "sh", "toml"];
 
 /// Returns the offending lines of the selected files as `path:line: text`.
 fn lines_where(is_selected: impl Fn(&Source) -> bool, is_violation: impl Fn(&str) -> bool) -> Vec<String> {
@@ -65,8 +65,13 @@ fn every_module_has_a_doc_comment() {
 fn no_reminders_or_debug_prints() {
     // Split the words so that this file does not match.
     let words = [concat!("FIX", "ME"), concat!("XX", "X"), concat!("TO", "DO"), concat!("db", "g!(")];
-    let found =
-        lines_where(|s| s.has_extension(&CODE_EXTENSIONS), |line| words.iter().any(|w| line.contains(w)));
+    // The second word is also an ISO 4217 currency code, which appears quoted or with its number.
+    let codes = ["\"_\"", "`_`", "_999"].map(|form| form.replace('_', words[1]));
+    let is_reminder = |line: &str| {
+        let rest = || codes.iter().fold(line.to_string(), |rest, code| rest.replace(code, ""));
+        words.iter().any(|word| line.contains(word) && rest().contains(word))
+    };
+    let found = lines_where(|s| s.has_extension(&CODE_EXTENSIONS), is_reminder);
     assert_no_violations("remove debug prints, and file issues instead of leaving reminders", &found);
 }
 
@@ -111,7 +116,7 @@ fn no_machine_specific_paths() {
 }
 
 /// The hosts that URLs may refer to. Package registries and their mirrors are deliberately excluded.
-const HOSTS: [&str; 12] = [
+const HOSTS: [&str; 13] = [
     "127.0.0.1",
     "localhost",
     "apache.org",
@@ -123,6 +128,8 @@ const HOSTS: [&str; 12] = [
     "prometheus.io",
     "openapis.org",
     "amazonaws.com",
+    // A funding link in the console's package-lock.json.
+    "opencollective.com",
     // Used only as the XML namespace of SVG images.
     "www.w3.org",
 ];

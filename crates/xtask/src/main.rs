@@ -1,6 +1,7 @@
 //! Developer commands: checks, compatibility tests and releases. `cargo xtask help` lists them.
 
 mod cargo_test;
+mod console;
 mod deny;
 mod librdkafka;
 mod package;
@@ -21,6 +22,8 @@ usage: cargo xtask COMMAND
   ci                 run check, deny (without advisories), `cargo test --workspace` and compat
   deny               check the dependencies for advisories, licenses and bans (deny.toml)
   tools              install the tools for compat without running tests
+  vendor-console     rebuild the console's third-party bundles from their pinned versions (requires npm)
+  format-console     format the console's JavaScript and CSS with Prettier (requires npm)
   librdkafka ADDRESS [NUMBER…]
                      run librdkafka's test suite against a server (default: tests/kafka/librdkafka/tests.txt)
   simulate [SEEDS]   run the optimized simulator with one, three and five nodes (default: 10000 seeds each)
@@ -58,6 +61,8 @@ fn main() -> ExitCode {
         }
         "deny" => deny::run(&mut steps, &[]),
         "tools" => tools::install(&mut steps),
+        "vendor-console" => steps.step("console bundles", |workspace, _| console::vendor(workspace)),
+        "format-console" => steps.step("console formatting", |workspace, _| console::format(workspace)),
         "librdkafka" => librdkafka::run(&mut steps, &arguments),
         "simulate" => {
             let seeds = format!("env.TOLLGATE_SEEDS='{}'", arguments.first().map_or("10000", String::as_str));

@@ -9,6 +9,7 @@ mod image;
 mod licenses;
 mod sbom;
 
+use crate::console;
 use crate::steps::{Steps, Workspace, capture_stdout, run_checked};
 use anyhow::{Context as _, Result, bail, ensure};
 use std::{
@@ -151,8 +152,13 @@ impl Release<'_> {
         }
         let graph = dependencies::resolve(workspace)?;
         let checksum = capture_stdout(Command::new("sha256sum").stdin(fs::File::open(self.server())?))?;
-        write(&self.usr().join(SBOM), &sbom::render(&graph, checksum.trim_end_matches([' ', '-'])))?;
-        write(&share.join("doc/tollgate/third-party-licenses"), &licenses::gather(&graph)?)
+        let bundled: Vec<_> = serde_json::from_str(&console::read_vendored(workspace, "packages.json")?)?;
+        write(
+            &self.usr().join(SBOM),
+            &sbom::render(&graph, &bundled, checksum.trim_end_matches([' ', '-'])),
+        )?;
+        let notices = [licenses::gather(&graph)?, console::read_vendored(workspace, "licenses.txt")?];
+        write(&share.join("doc/tollgate/third-party-licenses"), &notices.join("\n"))
     }
 
     /// Copies the SBOM to the output, so that it can be scanned without unpacking a package.

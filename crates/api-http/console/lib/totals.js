@@ -1,0 +1,116 @@
+// Reads stored totals and arranges them in time buckets for charts. Times are in Unix milliseconds.
+
+import { actionColor, isDecline } from "./actions.js";
+import { duration } from "./format.js";
+import { Failure, get } from "./http.js";
+import { resolveRange } from "./time-range.js";
+
+export const MINUTE_MS = 60_000;
+export const DAY_MS = 86_400_000;
+const RETENTION_MS = 400 * DAY_MS;
+const STEPS_MS = [1, 5, 15, 60, 120, 300, 900, 3600, 10_800, 21_600].map((seconds) => seconds * 1000);
+const BUCKETS_MAX = 64;
+const DAY_BUCKETS_MAX = 120;
+const OUTCOMES = ["block", "reject", "review", "accept"];
+
+export const iso = (ms) => new Date(ms).toISOString();
+export const sum = (rows, value = (row) => row.count) => rows.reduce((total, row) => total + value(row), 0);
+export const share = (part, whole) => (whole > 0 ? part / whole : null);
+export const declined = (row) => (isDecline(row.outcome) ? row.count : 0);
+export const reviewed = (row) => (row.outcome === "review" ? row.count : 0);
+
+/** Equal intervals that cover a time range. The range can cut off the first and the last one. */
+export class Buckets {
+  /** Divides a range from the URL, rounded outward to `unit`, at local boundaries such as midnight. */
+  constructor(range, { unit = MINUTE_MS, isUtc = false } = {}) {
+    const { from, to } = resolveRange(range);
+    this.unit = unit;
+    this.to = Math.ceil((to ? Date.parse(to) : Date.now()) / unit) * unit;
+    this.from = Math.floor((from ? Date.parse(from) : this.to - RETENTION_MS) / unit) * unit;
+    const span = this.to - this.from;
+    if (!(span > 0)) throw new Failure("rejected", "the start of the date range must be before its end");
+    this.step =
+      STEPS_MS.find((step) => step >= unit && span / step <= BUCKETS_MAX) ??
+      Math.ceil(span / DAY_MS / DAY_BUCKETS_MAX) * DAY_MS;
+    const offset = isUtc ? 0 : new Date(this.to).getTimezoneOffset() * MINUTE_MS;
+    const first = Math.floor((this.from - offset) / this.step) * this.step + offset;
+    const length = Math.ceil((this.to - first) / this.step);
+    this.starts = Array.from({ length }, (_, index) => first + index * this.step);
+  }
+
+  /** A description of the interval, such as `per hour` or `per 3 hours`. */
+  get label() {
+    return `per ${duration(this.step).replace(/^1 /, "")}`;
+  }
+
+  /** Sums `value` over the rows in each bucket. */
+  sums(rows, value = (row) => row.count) {
+    const sums = this.starts.map(() => 0);
+    for (const row of rows) {
+      const index = Math.floor((Date.parse(row.start) - this.starts[0]) / this.step);
+      if (index in sums) sums[index] += value(row);
+    }
+    return sums;
+  }
+
+  /** Returns `value` as a share of each bucket's decisions, or null for an empty bucket. */
+  rates(rows, value) {
+    const counts = this.sums(rows);
+    return this.sums(rows, value).map((part, index) => share(part, counts[index]));
+  }
+
+  /** Returns the URL parameters for a part of the range. */
+  between(from, to) {
+    const start = Math.max(Math.floor(from / this.unit) * this.unit, this.from);
+    const end = Math.min(Math.ceil(to / this.unit) * this.unit, this.to);
+    return { from: iso(start), to: iso(Math.max(end, start + this.unit)) };
+  }
+
+  rangeAt(index) {
+    return this.between(this.starts[index], this.starts[index] + this.step);
+  }
+
+  /** Returns the props of a `Chart` that passes a clicked or dragged range to `onRange`. */
+  chartProps(onRange) {
+    return {
+      x: this.starts,
+      onSelect: (index) => onRange(this.rangeAt(index)),
+      onZoom: (from, to) => onRange(this.between(from, to)),
+    };
+  }
+}
+
+/** Fetches the totals of a range. */
+export const readTotals = ({ from, to }, params) =>
+  get("/api/v1/decisions/totals", { ...params, from: iso(from), to: iso(to) });
+
+export const warningsOf = (responses) => [...new Set(responses.flatMap(({ warnings }) => warnings ?? []))];
+
+/** Fetches the totals of each bucket. The API has equal intervals, so a shorter first one is read apart. */
+export async function readSeries({ from, to, step, starts }, params) {
+  const boundary = starts.find((start) => start >= from) ?? to;
+  const ranges = [
+    { from, to: boundary },
+    { from: boundary, to },
+  ].filter((range) => range.from < range.to);
+  const interval = `${step / MINUTE_MS}m`;
+  const parts = await Promise.all(ranges.map((range) => readTotals(range, { ...params, interval })));
+  return {
+    rows: parts.flatMap((part) => part.rows),
+    complete: parts.every((part) => part.complete),
+    warnings: warningsOf(parts),
+  };
+}
+
+/** Returns one bar series per action, strictest first. */
+export function actionSeries(buckets, rows, value) {
+  const rank = ([{ outcome }]) => OUTCOMES.indexOf(outcome);
+  return [...Map.groupBy(rows, (row) => row.action).values()]
+    .sort((a, b) => rank(a) - rank(b) || a[0].action.localeCompare(b[0].action))
+    .map((group) => ({
+      label: group[0].action,
+      color: actionColor(group[0].action, group[0].outcome),
+      type: "bar",
+      values: buckets.sums(group, value),
+    }));
+}

@@ -1,0 +1,88 @@
+// The requests of the Overview page.
+
+import { apiPath, get, nullIfMissing } from "../../lib/http.js";
+import { fullName } from "../../lib/policies.js";
+import { Buckets, DAY_MS, readSeries, readTotals, sum, warningsOf } from "../../lib/totals.js";
+
+/** The ranges that the page can open with, and their lengths. */
+const RANGES = [
+  ["-1h", DAY_MS / 24],
+  ["-24h", DAY_MS],
+  ["-7d", 7 * DAY_MS],
+  ["-90d", 90 * DAY_MS],
+];
+const WEEK = 2;
+const ACTIVE_MS = 5000;
+
+const newest = async (policy) => (await get("/api/v1/decisions", { policy, limit: 1 })).decisions[0];
+
+/**
+ * Chooses the initial view. Volumes can differ by orders of magnitude, so it shows one policy: the one with
+ * the longest recent activity. The range is a week, unless the policy's decisions are all newer or older.
+ */
+export async function readDefaults(policies) {
+  const now = Date.now();
+  const readPeriod = async ([, length], period) => {
+    const range = { from: now - length, to: now - (RANGES[period - 1]?.[1] ?? 0) };
+    return (await readTotals(range, { group_by: "policy" })).rows.map((row) => ({ ...row, period }));
+  };
+  const [periods, events, latest] = await Promise.all([
+    Promise.all(RANGES.map(readPeriod)),
+    Promise.all(policies.filter((policy) => policy.activity).map((policy) => newest(fullName(policy)))),
+    newest(),
+  ]);
+  const byPolicy = Map.groupBy(periods.flat(), fullName);
+  const ranked = [...byPolicy].sort(([, a], [, b]) => b.length - a.length || sum(b) - sum(a));
+  const newestEvents = new Map(events.filter(Boolean).map((event) => [fullName(event), event.at]));
+  const rangeOf = (policy) => {
+    if (newestEvents.has(policy)) {
+      // These events are counted on demand, so use the shortest range that has any.
+      const age = now - Date.parse(newestEvents.get(policy));
+      return age < ACTIVE_MS ? "-1m" : (RANGES.find(([, length]) => age < length) ?? RANGES[0])[0];
+    }
+    const active = (byPolicy.get(policy) ?? periods.flat()).map((row) => row.period);
+    return RANGES[active.some((it) => it <= WEEK) ? Math.min(Math.max(...active), WEEK) : WEEK + 1][0];
+  };
+  const names = [...ranked.map(([name]) => name), ...newestEvents.keys()];
+  return { names, newestEvents, rangeOf, isEmpty: !latest && names.length === 0 };
+}
+
+/** Fetches the deployments and rollbacks of the policies' packs within a range, as chart markers. */
+export async function readDeployments(policies, { from, to }) {
+  const packs = [...new Set(policies.map(({ pack }) => pack))];
+  const read = async (pack) => {
+    const { history = [] } = (await get(apiPath("packs", pack, "history")).catch(nullIfMissing)) ?? {};
+    const marker = (entry) => {
+      const version = entry.version ? `v${entry.version}` : entry.ruleset.slice(0, 8);
+      return {
+        ...entry,
+        pack,
+        x: Date.parse(entry.at),
+        label: packs.length > 1 ? `${pack} ${version}` : version,
+      };
+    };
+    return history.filter(({ kind }) => kind === "deployment" || kind === "rollback").map(marker);
+  };
+  const all = (await Promise.all(packs.map(read))).flat();
+  return all.filter(({ x }) => x >= from && x < to).sort((a, b) => a.x - b.x);
+}
+
+/** Fetches the totals of a range and of the equally long period before it. A null `policy` selects all. */
+export async function readOverview(range, policy, policies) {
+  const buckets = new Buckets(range);
+  const before = { from: 2 * buckets.from - buckets.to, to: buckets.from };
+  const isSelected = (item) => !policy || fullName(item) === policy;
+  const [deployments, ...responses] = await Promise.all([
+    readDeployments(
+      policies.filter((item) => item.stores_decisions && isSelected(item)),
+      buckets,
+    ),
+    readSeries(buckets, { group_by: "policy,action" }),
+    readTotals(before, { policy, group_by: "policy,outcome" }),
+    readSeries(buckets, { policy, group_by: "policy,rule" }),
+    readTotals(before, { policy, group_by: "policy,rule" }),
+  ]);
+  const [allRows, previous, rules, previousRules] = responses.map((response) => response.rows);
+  const [rows, warnings] = [allRows.filter(isSelected), warningsOf(responses)];
+  return { buckets, deployments, allRows, rows, previous, rules, previousRules, warnings };
+}

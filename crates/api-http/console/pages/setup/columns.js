@@ -1,0 +1,156 @@
+// Generates a pack from a sample of a file, and deploys it.
+
+import {
+  ActionError,
+  Async,
+  Button,
+  Card,
+  CodeBlock,
+  Notice,
+  TextField,
+  openDialog,
+  toast,
+} from "../../components/index.js";
+import { download } from "../../lib/browser.js";
+import { bytes, count, plural } from "../../lib/format.js";
+import { useDebounced, useQuery } from "../../lib/hooks.js";
+import { get, postSlow } from "../../lib/http.js";
+import { packPath } from "../../lib/packs.js";
+import { usePolicies } from "../../lib/policies.js";
+import { author, hasPermission } from "../../lib/session.js";
+import { html, useState } from "../../vendor/preact.js";
+import { Preview, RoleForm, withLabels } from "./roles.js";
+
+const isName = (name) => /^[a-z]\w{0,39}$/i.test(name);
+
+function defaultName(file) {
+  const words = file.name
+    .toLowerCase()
+    .replace(/(\.\w{2,3}){1,2}$/, "")
+    .replace(/^[^a-z]+/, "")
+    .match(/[a-z\d]+/g);
+  return words?.join("_").slice(0, 30) ?? "my_pack";
+}
+
+const packFile = ([name, text]) => html`<details key=${name}>
+  <summary>${name}</summary>
+  <${CodeBlock} label=${name} text=${text} />
+  <${Button} small icon="download" onClick=${() => download(name, text)}>Download ${name}<//>
+</details>`;
+
+/** The ways to continue if the name is taken. An existing pack is never replaced. */
+function NameConflict({ existing: { pack, files }, generated, freeName, onRename, onReady }) {
+  const policies = usePolicies().filter((item) => item.pack === pack && item.stores_decisions);
+  const isSame = Object.keys(files).every((name) => files[name] === generated[name]);
+  const importInto = ({ policy }) => html`<${Button} variant=${isSame ? "primary" : null}
+    onClick=${() => onReady({ pack, policy })}>Import into ${pack}.${policy}<//>`;
+  return html`<${Notice} tone=${isSame ? "info" : "warning"} title=${`Pack ${pack} already exists`}>
+      ${
+        isSame
+          ? "It matches this file. Events that it already has are skipped."
+          : "Choose another name, or import the file into that pack, which ignores the choices above."
+      }
+    <//>
+    <div class="row">
+      <${Button} variant=${isSame ? null : "primary"} onClick=${() => onRename(freeName)}>
+        Use the name ${freeName}
+      <//>
+      ${policies.map(importInto)}
+    </div>`;
+}
+
+/** `files` is unset until they have been generated for the current choices. */
+function Create({ name, files, file, onRename, onReady }) {
+  const server = useQuery(() => get("/api/v1/packs"), []);
+  const deploy = async (values) => {
+    const body = { files, author: values.author, note: `Generated from ${file.name}` };
+    const { warnings } = await postSlow(packPath(name), body, null, { "If-Match": "none" }).finally(
+      server.reload,
+    );
+    for (const warning of warnings) toast(warning, { tone: "warning" });
+    onReady({ pack: name, policy: "events" });
+  };
+  const propose = () =>
+    openDialog({
+      title: `Request approval for ${name}`,
+      description: "The import starts when another user with the ADMIN permission approves the pack.",
+      submit: "Request approval",
+      needsAuthor: true,
+      onSubmit: deploy,
+    });
+  const content = ({ packs, four_eyes }) => {
+    const find = (wanted) => packs.find(({ pack }) => pack.toLowerCase() === wanted.toLowerCase());
+    const [existing, freeName] = [
+      find(name),
+      packs.map((_, at) => `${name}_${at + 2}`).find((it) => !find(it)),
+    ];
+    if (existing) {
+      return html`<${NameConflict} generated=${files} ...${{ existing, freeName, onRename, onReady }} />`;
+    }
+    const isAllowed = four_eyes || hasPermission("ADMIN");
+    return html`<div class="row">
+      <${Button} variant="primary" disabled=${!files || !isAllowed}
+        onClick=${four_eyes ? propose : () => deploy({ author: author() })}>
+        ${four_eyes ? "Request approval…" : "Create pack and backtest"}
+      <//>
+      <span class="muted">
+        ${
+          isAllowed
+            ? "Deploys the pack, and stores the file's events as its history."
+            : "Creating a table requires the ADMIN permission. Give these files to an administrator."
+        }
+      </span>
+    </div>`;
+  };
+  return html`<${Async} query=${server}>${content}<//>`;
+}
+
+/** Calls `onReady({pack, policy})` when the pack has been deployed, proposed or selected. */
+export function Columns({ sample: { file, columns, rows, total, isComplete }, onReady }) {
+  const [name, setName] = useState(defaultName(file));
+  const [chosen, setChosen] = useState({});
+  const inputs = JSON.stringify([isName(name) ? name : defaultName(file), chosen]);
+  const requested = useDebounced(inputs, 250);
+  const generate = async (signal) => {
+    const [pack, options] = JSON.parse(requested);
+    return {
+      ...(await postSlow(packPath(pack, "generate"), { columns, rows, options }, signal)),
+      inputs: requested,
+    };
+  };
+  const query = useQuery(generate, [requested], { keepPrevious: true });
+  const { data } = query;
+  if (!data) return html`<${Async} query=${query}>${() => null}<//>`;
+  // The user's choices take precedence, so that an explicit "none" is not guessed again.
+  const explicit = Object.entries(chosen).filter(([, value]) => value !== null);
+  const isCurrent = JSON.stringify(JSON.parse(data.inputs)[1]) === JSON.stringify(chosen);
+  const options = { ...(isCurrent && data.options), ...Object.fromEntries(explicit) };
+  const problem =
+    data.problem ?? (options.label && options.fraud?.length === 0 && "select at least one of the `fraud`");
+  const files = data.inputs === inputs && isName(name) && !problem && data.files;
+  const size = `${isComplete ? "" : "More than "}${plural(total, "row")}, ${bytes(file.size)}.`;
+  const basis =
+    rows.length < total ? ` Types, thresholds and warnings come from ${count(rows.length)} of them.` : "";
+  const warning = (text) => html`<${Notice} tone="warning">${withLabels(text)}<//>`;
+  return html`<${Card} title=${file.name} subtitle=${size + basis} flush>
+      <${Preview} rows=${rows} columns=${data.columns} options=${options} />
+    <//>
+    <${Card} title="Columns" subtitle="Check the guesses. Rules can also read the other columns.">
+      <div class="stack">
+        <${RoleForm} columns=${data.columns} options=${options} onChange=${setChosen} />
+        <${ActionError} error=${query.error} />
+        ${problem && html`<${Notice} tone="danger" title="Check the columns">${withLabels(problem)}<//>`}
+        ${data.warnings.map(warning)}
+      </div>
+    <//>
+    <${Card} title="Pack" subtitle="A table, starter rules with tests, a review queue and lists.">
+      <div class="stack">
+        <div class="setup-fields">
+          <${TextField} label="Pack name" value=${name} onChange=${setName}
+            error=${!isName(name) && "Use a letter and up to 39 more letters, digits or underscores."} />
+        </div>
+        <div class="stack tight">${Object.entries(data.files).toReversed().map(packFile)}</div>
+        <${Create} ...${{ name, files, file, onReady }} onRename=${setName} />
+      </div>
+    <//>`;
+}

@@ -1,0 +1,166 @@
+// The form that assigns a file's columns to roles, and a preview of the file.
+
+import { Badge, Checkbox, Select, Table, TextField } from "../../components/index.js";
+import { html } from "../../vendor/preact.js";
+
+const ROLES = {
+  id: "Event ID",
+  time: "Event time",
+  amount: "Amount",
+  currency_column: "Currency column",
+  label: "Label",
+  label_time: "Label time",
+};
+
+/** The options that are guessed again when the column that they describe changes. */
+const DEPENDENTS = {
+  time: ["time_format", "time_unit"],
+  amount: ["minor_units"],
+  currency_column: ["currency"],
+  label: ["fraud", "label_time", "label_delay"],
+  label_time: ["label_delay"],
+};
+
+const TIME_UNITS = [
+  ["1ms", "Milliseconds"],
+  ["1s", "Seconds"],
+  ["1m", "Minutes"],
+  ["1h", "Hours"],
+  ["1d", "Days"],
+];
+const DELAYS = [
+  ["0s", "None"],
+  ["1d", "1 day"],
+  ...[3, 7, 14, 30, 60, 90].map((it) => [`${it}d`, `${it} days`]),
+];
+
+/** Replaces the API's field names in a message with the labels of the form. */
+export function withLabels(message) {
+  const labels = {
+    ...ROLES,
+    entities: "Entities",
+    fraud: "Fraud values",
+    time_format: "Time format",
+    label_delay: "Label delay",
+  };
+  return message.replaceAll(/`(\w+)`/g, (text, name) => (labels[name] ? `“${labels[name]}”` : text));
+}
+
+/** Sets an option. A column has only one role, so it loses any other. */
+function assign(options, name, value) {
+  const next = { ...options };
+  const set = (option, to) => {
+    next[option] = to;
+    for (const dependent of DEPENDENTS[option] ?? []) delete next[dependent];
+  };
+  const columns = name in ROLES || name === "entities" ? [value].flat().filter(Boolean) : [];
+  for (const role of Object.keys(ROLES)) if (columns.includes(next[role])) set(role, null);
+  next.entities &&= next.entities.filter((column) => !columns.includes(column));
+  set(name, value);
+  return next;
+}
+
+function Choices({ legend, hint, values, selected, onChange }) {
+  const toggle = (value) => (isOn) =>
+    onChange(isOn ? [...selected, value] : selected.filter((it) => it !== value));
+  const choice = (value) => html`<${Checkbox} key=${value} label=${value} checked=${selected.includes(value)}
+    onChange=${toggle(value)} />`;
+  return html`<fieldset class="setup-choices">
+    <legend>${legend}</legend>
+    <div class="row">${[...new Set([...values, ...selected])].map(choice)}</div>
+    <p class="muted small">${hint}</p>
+  </fieldset>`;
+}
+
+/** `columns` and `options` have the form that the server returns. An unset option is guessed. */
+export function RoleForm({ columns, options, onChange }) {
+  const set = (name) => (value) => onChange(assign(options, name, value));
+  const headers = columns.map(({ header }) => header).filter(Boolean);
+  const columnOf = (role) => columns.find(({ header }) => header === options[role]);
+  const select = (name, label, choices, hint) => html`<${Select} key=${name} label=${label} hint=${hint}
+    options=${choices} value=${options[name] ?? ""} onChange=${set(name)} />`;
+  const role = (name, none, hint) =>
+    select(
+      name,
+      ROLES[name],
+      [["", options.entities || options[name] === "" ? none : "Automatic"], ...headers],
+      hint,
+    );
+  const formats = (options.time ? [columnOf("time")] : columns).flatMap((column) => column.time_formats);
+  const [entities, fraud] = [options.entities ?? [], options.fraud ?? []];
+  const isFree = (header) => !Object.keys(ROLES).some((name) => options[name] === header);
+  const setCustomer = (header) => set("entities")([...new Set([header, ...entities])]);
+  const labels = options.label && columnOf("label").values;
+  const currencies = [["", "Unspecified"], ...Intl.supportedValuesOf("currency")];
+  return html`<div class="setup-fields">
+      ${role("id", "None: generate IDs")} ${role("time", "Automatic", "The default time zone is UTC.")}
+      ${
+        options.time_unit
+          ? select("time_unit", "Time unit", TIME_UNITS, "Counted from January 1, 2000.")
+          : html`<${TextField} label="Time format" list="time-formats" placeholder="Automatic"
+            hint="For example, %d/%m/%Y %H:%M" value=${options.time_format ?? ""}
+            onChange=${(text) => set("time_format")(text || null)} />`
+      }
+      <datalist id="time-formats">
+        ${[...new Set(formats)].map((it) => html`<option value=${it} />`)}
+      </datalist>
+    </div>
+    <div class="setup-fields">
+      ${role("amount", "None")}
+      ${
+        options.amount &&
+        html`<${Select} label="Amount unit" value=${options.minor_units ? "minor" : "major"}
+          options=${[
+            ["major", "Major, such as dollars"],
+            ["minor", "Minor, such as cents"],
+          ]}
+          onChange=${(unit) => set("minor_units")(unit === "minor")} />
+        ${role("currency_column", "None")}
+        ${!options.currency_column && select("currency", "Currency", currencies)}`
+      }
+    </div>
+    <div class="setup-fields">
+      ${
+        entities.length > 0 &&
+        html`<${Select} label="Customer" options=${headers.filter(isFree)}
+        value=${entities[0]} onChange=${setCustomer} hint="The entity by which cases are grouped." />`
+      }
+      <${Choices} legend="Entities" values=${headers.filter(isFree)} selected=${entities}
+        hint="Accounts, cards, devices and other keys. Each gets a history, links and a blocklist."
+        onChange=${set("entities")} />
+    </div>
+    <div class="setup-fields">
+      ${role("label", "None", "Needed to measure the fraud that rules catch.")}
+      ${
+        options.label && [
+          role("label_time", "None"),
+          !options.label_time && select("label_delay", "Label delay", DELAYS, "Until fraud is known."),
+          labels
+            ? html`<${Choices} legend="Fraud values" values=${labels} selected=${fraud}
+              hint="Other labels count as genuine." onChange=${set("fraud")} />`
+            : html`<${TextField} key=${options.label} label="Fraud values" hint="Separate values with commas."
+              onChange=${(text) =>
+                set("fraud")(
+                  text
+                    .split(",")
+                    .map((it) => it.trim())
+                    .filter(Boolean),
+                )} />`,
+        ]
+      }
+    </div>`;
+}
+
+export function Preview({ rows, columns, options }) {
+  const column = ({ header, sql_type }, index) => {
+    const [, role] = Object.entries(ROLES).find(([name]) => header && options[name] === header) ?? [];
+    const badge = options.entities?.includes(header) ? "Entity" : role;
+    return {
+      header: html`<div>${header || "(unnamed)"}</div>
+        <${Badge} tone=${badge ? "info" : "neutral"}>${badge ?? sql_type.toLowerCase()}<//>`,
+      nowrap: true,
+      cell: (row) => (row[index].length > 40 ? `${row[index].slice(0, 40)}…` : row[index]),
+    };
+  };
+  return html`<${Table} label="First rows" rows=${rows.slice(0, 5)} columns=${columns.map(column)} />`;
+}

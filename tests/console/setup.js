@@ -1,0 +1,167 @@
+// Tests the Setup page against real servers. See support.js for usage.
+"use strict";
+
+const assert = require("node:assert/strict");
+const { execFile } = require("node:child_process");
+const fs = require("node:fs");
+const path = require("node:path");
+const { promisify } = require("node:util");
+const { gzipSync } = require("node:zlib");
+const support = require("./support");
+
+const { checkAppearance, heading2, open, press, write } = support;
+const PAYMENTS = path.join(__dirname, "../../procedures/packs/payments");
+
+let node;
+
+const button = (page, name) => page.getByRole("button", { name, exact: true });
+const field = (page, name) => page.getByRole("combobox", { name, exact: true });
+const row = (page, name) => page.getByRole("row", { name }).waitFor();
+const upload = (page, name, content) =>
+  page.locator("[type=file]").setInputFiles({ name, mimeType: "text/csv", buffer: Buffer.from(content) });
+
+/** Runs a code sample, and returns its output. */
+async function runSample(page, language, ...program) {
+  await button(page, language).click();
+  await page.getByRole("button", { name: language, exact: true, pressed: true }).waitFor();
+  const code = await page.getByRole("region", { name: "Code samples" }).locator("pre").textContent();
+  return (await promisify(execFile)(program[0], [program[1], code])).stdout;
+}
+
+/** An unsorted European export without IDs. One of its two frauds is large, and two rows are invalid. */
+function bankExport() {
+  const line = (n) => {
+    const [amount, status] = [n === 7 ? "9.000,00" : "25,50", [7, 8].includes(n) ? "storno" : "ok"];
+    return `${((n * 11) % 28) + 1}/03/2019 10:00;k${n % 60};${amount};"a ""b"";\r\nc";;${status}\r\n`;
+  };
+  const lines = Array.from({ length: 120 }, (_, n) => line(n)).join("");
+  return `\ufeffDatum;Kunde Nr.;Betrag (€);Notiz;Notiz;Status\r\n${lines}gestern;k1;1,00;;;ok\r\nSumme;1`;
+}
+
+const checks = {
+  async "the metro example makes a first decision and shows working code samples"() {
+    const { page, close } = await open(`${node.base}/console/setup?tab=send`);
+    await press(page, button(page, "Tap"));
+    await page.getByText("Remaining Balance: 47.50").waitFor();
+    await page.getByText("3 of 3 rules did not match").waitFor();
+    await support.checkAccessibility(page);
+    await write(page, page.getByLabel("Card", { exact: true }), "8");
+    assert.match(await runSample(page, "curl", "sh", "-c"), /Card Invalid/);
+    for (const [name, port] of [
+      ["Python (VoltDB)", node.volt],
+      ["Java", node.volt],
+      ["kcat", node.kafka],
+    ]) {
+      await press(page, button(page, name));
+      await page.locator("pre").getByText(port.split(":")[1]).waitFor();
+    }
+    await press(page, page.getByRole("link", { name: "View details" }));
+    await page.getByText("no rule matched").first().waitFor();
+    await close();
+  },
+
+  async "a policy event is sent from a form"() {
+    const files = Object.fromEntries(
+      fs.readdirSync(PAYMENTS).map((name) => [name, fs.readFileSync(path.join(PAYMENTS, name), "utf8")]),
+    );
+    await node.post("/api/v1/packs/payments", { files, skip_tests: true });
+    const { page, close } = await open(`${node.base}/console/setup?tab=send`);
+    await write(page, page.getByLabel("user_id"), "ann");
+    await page.keyboard.press("Enter");
+    await page.getByRole("link", { name: "View details" }).waitFor();
+    const risky = { amount: "60000", emulator: "1", rooted: "1", located: "1", country: "XX" };
+    for (const [name, value] of Object.entries(risky))
+      await page.getByLabel(name, { exact: true }).fill(value);
+    await page.keyboard.press("Enter");
+    await page.getByText(/^Very large amount;/).waitFor();
+    await close();
+  },
+
+  async "a user's own file is backtested without a terminal"() {
+    const { page, close } = await open(`${node.base}/console/setup`);
+    await upload(page, "My Bank.csv", bankExport());
+    await row(page, /Datum Event time .* Betrag \(€\) Amount .* Notiz \(2\)/);
+    await page.getByRole("checkbox", { name: "Kunde Nr." }).check();
+    await field(page, "Currency").selectOption("EUR");
+    await field(page, "Label").selectOption("Status");
+    await page.getByText("set “Fraud values” with any of: ok, storno").waitFor();
+    await page.getByRole("checkbox", { name: "storno" }).check();
+    await page.getByText("schema.sql", { exact: true }).waitFor();
+    await checkAppearance(page, "setup");
+    await button(page, "Create pack and backtest").click();
+    await page.getByText("1 of 120 events would have been flagged").waitFor();
+    await row(page, /^Datum: invalid timestamp 'gestern'.* 242 1$/);
+    await row(page, "2 fields, 6 expected 243 1");
+    await row(page, "Fraud amount caught €9,000.00");
+    await row(page, /REVIEW .* k7 €9,000.00 40 large_amount storno/);
+    const curve = page.getByRole("region", { name: "Threshold curve" });
+    await curve.getByRole("slider", { name: "Threshold: 40" }).press("Home");
+    await curve.getByText(/^120 \(100/).waitFor();
+    await support.checkAccessibility(page);
+    await support.saveScreenshot(page, "setup-backtest", true);
+    for (const sample of [
+      ["curl", "sh", "-c"],
+      ["Python", "python3", "-c"],
+      ["Node", process.execPath, "-e"],
+    ]) {
+      assert.match(await runSample(page, ...sample), /APPROVE/);
+    }
+
+    await button(page, "Choose another file").click();
+    await upload(page, "My Bank.csv.gz", gzipSync(bankExport().replace("gestern", "30/03/2019 10:00")));
+    await button(page, "Use the name my_bank_2").waitFor();
+    await button(page, "Import into my_bank.events").click();
+    // The corrected row and the event from the code samples are new.
+    await page.getByText("1 of 122 events would have been flagged").waitFor();
+    await close(["503"]);
+  },
+
+  async "the import waits for the approval of a new pack"() {
+    const empty = await support.tollgate({ keys: "compiled_schemas = false\nfour_eyes = true" });
+    const { page, close } = await open(`${empty.base}/console/setup?tab=send`);
+    await heading2(page, "No policies to try yet");
+    await page.getByText("tollgate rules deploy DIR").waitFor();
+    await page.getByRole("link", { name: "Backtest a file" }).click();
+    await upload(page, "orders.csv", "at,amount\n2020-01-01,5\n2020-01-02,500\n");
+    await button(page, "Request approval…").click();
+    await page.getByLabel("Your name").fill("ann");
+    await button(page, "Request approval").click();
+    const approver = await open(await page.getByRole("link", { name: /release\/orders$/ }).textContent());
+    await approver.page.getByRole("button", { name: "Approve…" }).click();
+    await approver.page.getByLabel("Your name").fill("bob");
+    await button(approver.page, "Approve").click();
+    await page.getByText("1 of 2 events would have been flagged").waitFor();
+    await button(approver.page, "Edit tests").click();
+    await approver.page.getByText('large_amount matches only the last event"').waitFor();
+    await approver.close();
+    await close();
+  },
+
+  async "a large file is parsed across chunks and its sample has the rare labels"() {
+    const { page, close } = await open(`${node.base}/console/setup`);
+    const found = await page.evaluate(async () => {
+      const { readCsv } = await import("/console/pages/setup/csv-reader.js");
+      const { readSample } = await import("/console/pages/setup/sample.js");
+      const note = (n) => `é"${"\r\n,".repeat(n % 5)}${'€"'.repeat(20)}`;
+      const line = (n) => `${n},"${note(n).replaceAll('"', '""')}",${n === 19_997 ? "fraud" : "ok"}\r\n`;
+      const lines = Array.from({ length: 20_000 }, (_, n) => (n === 50 ? '50,"stray,ok\r\n' : line(n)));
+      const [file, wrong] = [new File(["n,note,label\r\n", lines.join("")], "large.csv"), []];
+      for await (const { rows } of readCsv(file)) {
+        wrong.push(...rows.filter(({ error, fields }) => error || fields[1] !== note(fields[0])));
+      }
+      const { rows, total } = await readSample(file, () => {});
+      const labels = [...new Set(rows.map((fields) => fields[2]))];
+      return { wrong: wrong.map(({ line }) => line), total, labels, isBounded: rows.length < 7000 };
+    });
+    assert.deepEqual(found, { wrong: [152], total: 20_000, labels: ["ok", "fraud"], isBounded: true });
+    await upload(page, "book.csv", "PK\x03\x04\0\0");
+    await page.getByRole("alert").getByText("This is not a CSV file.").waitFor();
+    await close();
+  },
+
+  async "the page shows loading and error states"() {
+    await support.checkStates(node.base, { "/console/setup?tab=send": /openapi/ });
+  },
+};
+
+support.run(checks, async () => (node = await support.tollgate()));
