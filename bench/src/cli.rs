@@ -101,6 +101,17 @@ pub(crate) enum Command {
         #[command(flatten)]
         tollgate: TollgateArgs,
     },
+    /// Compare the server CPU time of decision searches and totals at two database sizes
+    Workbench {
+        /// Number of decisions in the small database
+        #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(5_000..))]
+        small: u32,
+        /// Number of decisions in the large database
+        #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u32).range(5_000..))]
+        large: u32,
+        #[command(flatten)]
+        tollgate: TollgateArgs,
+    },
     /// Replay a public dataset through the `cards` pack and check the hit counts
     Cards(CardsArgs),
     /// Measure raw disk and loopback performance

@@ -32,6 +32,7 @@ mod transit;
 mod verify;
 mod windows;
 mod wire;
+mod workbench;
 
 use crate::{
     cli::{Cli, ClusterArgs, Command, SchemaArgs, SnapshotArgs, TapsArgs},
@@ -115,6 +116,9 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
         Command::Windows { events, calls } => report::windows(samples, &windows::run(*events, *calls)?),
         Command::Lifecycle { events, tollgate } => {
             report::rule_lifecycle(samples, &rule_lifecycle::run(*events, &tollgate.options())?)
+        }
+        Command::Workbench { small, large, tollgate } => {
+            workbench::run([*small, *large], &tollgate.options(), samples)?
         }
         Command::Cards(args) => cards::record(samples, &cards::run(&args.data, &args.tollgate.options())?),
         Command::Limits(args) => report::limits(samples, &hardware::run(args.seconds)?),

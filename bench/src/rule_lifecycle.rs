@@ -156,7 +156,7 @@ fn payment(handle: u64, values: [i32; 3]) -> Vec<u8> {
 }
 
 /// Reads the next reply, and returns its handle and whether the action is `BLOCK`.
-fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
+pub(crate) fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
     let mut length = [0; 4];
     from.read_exact(&mut length)?;
     let mut frame = length.to_vec();

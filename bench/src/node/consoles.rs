@@ -1,7 +1,7 @@
 //! `bench consoles`: measures the effect of open web consoles on saturated throughput.
 //!
-//! A browser would compete with the node for CPU, so the benchmark simulates the polling requests of
-//! `crates/api-http/console/live.js` instead.
+//! A browser would compete with the node for CPU, so the benchmark simulates consoles that poll the
+//! decision counters and the latest declines.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,7 +18,7 @@ use crate::load::closed_loop::ClosedLoop;
 const CONSOLES: usize = 10;
 /// Number of phases with and without consoles. They alternate to cancel out drift in machine speed.
 const ROUNDS: usize = 5;
-/// Polling interval. This value and the timeout match `crates/api-http/console/http.js`.
+/// The shortest polling interval of any console page.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -58,7 +58,7 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
     Ok(Consoles { consoles: CONSOLES, without_per_s, with_per_s })
 }
 
-/// Simulates one console that shows the Live page.
+/// Simulates one console that follows new decisions.
 fn poll_live_page(address: SocketAddr, is_done: &AtomicBool) -> anyhow::Result<()> {
     let mut after = String::new();
     while !is_done.load(Ordering::Relaxed) {
