@@ -42,3 +42,4 @@ mod support;
 mod system;
 mod tasks;
 mod traces;
+mod workbench;

@@ -179,6 +179,24 @@ tests:
         exp_samples: [{ labels: "{}", value: 1 }]
   - interval: 1m
     input_series:
+      - series: 'tollgate_webhook_messages{job="tollgate",instance="n1",webhook="app",state="retrying"}'
+        values: 0x9 1+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateWebhookFailing",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
+      - series: 'tollgate_webhook_dropped_total{job="tollgate",instance="n1",webhook="app"}'
+        values: 0x9 1+1x20
+    promql_expr_test:
+      - { eval_time: 9m, expr: 'ALERTS', exp_samples: [] }
+      - eval_time: 29m
+        expr: 'count(ALERTS{alertname="TollgateWebhookDropsMessages",alertstate="firing"})'
+        exp_samples: [{ labels: "{}", value: 1 }]
+  - interval: 1m
+    input_series:
       - series: 'tollgate_export_lost_rows_total{job="tollgate",instance="n1",export="alerts"}'
         values: 0x9 1+1x20
     promql_expr_test:

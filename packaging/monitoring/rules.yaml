@@ -193,6 +193,23 @@ groups:
             Rows were trimmed before they could be delivered. Restore access to the export target and raise
             backlog_rows_max.
           runbook: "docs/operations/runbooks.md#tollgateexportlosesrows"
+      - alert: TollgateWebhookFailing
+        expr: sum by (job, webhook) (tollgate_webhook_messages{state!="pending"}) > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Webhook {{ $labels.webhook }} cannot deliver messages."
+          description: >-
+            Run `tollgate webhook list` to see the last error. Messages are retried for three days.
+          runbook: "docs/operations/runbooks.md#tollgatewebhookfailing"
+      - alert: TollgateWebhookDropsMessages
+        expr: sum by (job, webhook) (increase(tollgate_webhook_dropped_total[15m])) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Webhook {{ $labels.webhook }} is losing messages."
+          description: >-
+            Messages expired before they could be delivered. Repair or remove the webhook.
+          runbook: "docs/operations/runbooks.md#tollgatewebhookdropsmessages"
       - alert: TollgateBackupBehind
         expr: time() - max by (job) (tollgate_backup_last_success_timestamp_seconds) > 300
         for: 10m

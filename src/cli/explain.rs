@@ -46,6 +46,11 @@ fn field(json: &Json, member: &str) -> String {
     }
 }
 
+/// Formats the version number in a response, to follow its ruleset.
+pub(super) fn version_suffix(response: &Json) -> String {
+    response["version"].as_u64().map(|number| format!(" (version {number})")).unwrap_or_default()
+}
+
 /// Formats a decision's entities, timestamps and policy.
 fn context_line(decision: &Json) -> String {
     let about = decision["about"].as_object().into_iter().flatten().filter(|(_, key)| !key.is_null());
@@ -110,8 +115,9 @@ fn text(explanation: &Json) -> String {
         ));
     }
     text.push_str(&format!(
-        "ruleset {}, decision {}\n",
+        "ruleset {}{}, decision {}\n",
         field(explanation, "ruleset"),
+        version_suffix(explanation),
         field(explanation, "id")
     ));
     if let Some(all) = explanation["same_id"].as_array() {

@@ -34,6 +34,7 @@ mod sql;
 mod status;
 mod stream;
 mod time;
+mod webhook;
 
 #[doc(hidden)]
 pub use load::rows_of_csv;
@@ -119,6 +120,7 @@ enum Command {
     Audit(audit::Audit),
     Stream(stream::Stream),
     Export(export::Export),
+    Webhook(webhook::Webhook),
     Log(log::Log),
     Backup(backup::Backup),
     Restore(restore::Restore),
@@ -168,6 +170,7 @@ fn run(command: Command, program: Program) -> Result<ExitCode> {
         Command::Audit(audit) => audit.run(),
         Command::Stream(stream) => stream.run(),
         Command::Export(export) => export.run(),
+        Command::Webhook(webhook) => webhook.run(),
         Command::Log(log) => log.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),

@@ -33,6 +33,7 @@ use tollgate_services::{
         node_status::{ProcessMonitor, StatusSource},
         service::HealthMonitor,
     },
+    webhooks::WebhookService,
 };
 use tollgate_sys::{clock, memory_pool::MemoryPool, process::CpuLoad, usage};
 
@@ -119,6 +120,7 @@ pub(super) struct Services {
     pub(super) sql: Arc<SqlService>,
     pub(super) rules: Arc<RulesService>,
     pub(super) status: Arc<StatusSource>,
+    pub(super) webhooks: Arc<WebhookService>,
 }
 
 impl Services {
@@ -178,7 +180,19 @@ impl Services {
             ports: ports.clone(),
             security: security.clone(),
         });
-        Ok(Services { security, ports, schemas, latency, tracer, change_control, sql, rules, status })
+        let webhooks = WebhookService::new(core.router.clone(), core.high_watermarks.clone());
+        Ok(Services {
+            security,
+            ports,
+            schemas,
+            latency,
+            tracer,
+            change_control,
+            sql,
+            rules,
+            status,
+            webhooks,
+        })
     }
 }
 

@@ -97,6 +97,7 @@ pub(super) fn http(core: &Core, services: &Services) -> Arc<HttpContext> {
         schemas: services.schemas.clone(),
         sql: services.sql.clone(),
         rules: services.rules.clone(),
+        webhooks: services.webhooks.clone(),
         historical_exposures: HistoricalExposures::default(),
     })
 }
@@ -107,6 +108,7 @@ pub(super) fn http_admin(
     consumer_lag: Arc<dyn ConsumerLagSource>,
 ) -> Arc<AdminContext> {
     Arc::new(AdminContext {
+        webhooks: services.webhooks.clone(),
         identity: core.identity,
         config: core.config.clone(),
         replication: core.replication.clone(),

@@ -162,6 +162,7 @@ fn spawn_tasks(
         tokio::spawn(log_end::keep_current(core.config.data_dir.clone(), core.replication.clone()));
     }
     sources.spawn(background::run(services.rules.clone()));
+    sources.spawn(services.webhooks.clone().run(core.replication.clone()));
     sources.spawn(tasks::run(tasks::Scheduler::new(core, services)));
     sources.spawn(security::accept_relays(core.clone(), services.clone(), system_state, relays, balancer));
     let tls = services.ports.tls.clone();

@@ -103,7 +103,8 @@ impl Pair {
             }
             Json::Array(values) => values.iter_mut().for_each(|value| self.hide_clock(value)),
             Json::Object(fields) => {
-                fields.retain(|name, _| !["age_ms", "cursor"].contains(&name.as_str()));
+                // A case ID derives from the time of its first decision.
+                fields.retain(|name, _| !["age_ms", "cursor", "case_id"].contains(&name.as_str()));
                 fields.values_mut().for_each(|value| self.hide_clock(value));
             }
             _ => {}

@@ -43,7 +43,8 @@ fn second_run_recovers_data_directory() {
 
 #[test]
 fn simulators_keep_running_after_authentication_is_enabled() {
-    for (kind, failures) in [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50", "failed")]
+    for (kind, failures) in
+        [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50 --history-days 0", "failed")]
     {
         let (directory, http) = (tempfile::tempdir().unwrap(), free_address());
         let line = format!("{kind} --volt-port 0 --kafka-port 0 --http-port {} --json", http.port());

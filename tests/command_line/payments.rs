@@ -12,7 +12,7 @@ use std::{
     process::Stdio,
 };
 
-const ARGUMENTS: [&str; 11] = [
+const ARGUMENTS: [&str; 13] = [
     "demo",
     "payments",
     "--json",
@@ -24,6 +24,8 @@ const ARGUMENTS: [&str; 11] = [
     "0",
     "--rate",
     "25",
+    "--history-days",
+    "2",
 ];
 
 /// Asserts that every payment sent received a decision and was counted once.

@@ -14,13 +14,18 @@ fn browse(script: &str) {
 }
 
 #[test]
-fn live_and_decision_pages() {
-    browse("live.js");
+fn application_shell() {
+    browse("shell.js");
 }
 
 #[test]
-fn quickstart_and_entity_pages() {
-    browse("cards.js");
+fn overview_page() {
+    browse("overview.js");
+}
+
+#[test]
+fn decision_pages() {
+    browse("decisions.js");
 }
 
 #[test]
@@ -34,6 +39,36 @@ fn login_and_admin_pages() {
 }
 
 #[test]
-fn review_rules_and_lists_pages() {
+fn rules_page() {
     browse("rules.js");
+}
+
+#[test]
+fn cases_page() {
+    browse("cases.js");
+}
+
+#[test]
+fn release_page() {
+    browse("release.js");
+}
+
+#[test]
+fn setup_page() {
+    browse("setup.js");
+}
+
+#[test]
+fn entity_and_search_pages() {
+    browse("entities.js");
+}
+
+#[test]
+fn lists_page() {
+    browse("lists.js");
+}
+
+#[test]
+fn webhooks_page() {
+    browse("webhooks.js");
 }

@@ -57,7 +57,7 @@ fn browser_login_accepts_each_code_once() {
         )
     };
     let ((cookie, callback), (other_cookie, other_callback)) =
-        (begin("/console/review"), begin("//elsewhere"));
+        (begin("/console/cases"), begin("//elsewhere"));
     let finish = |callback: &str, cookie: &str| Exchange::send(&server, 1, callback, &[cookie], "");
     assert_eq!(
         finish(&callback, &other_cookie).reply.status,
@@ -65,7 +65,7 @@ fn browser_login_accepts_each_code_once() {
         "a code issued to another browser must be rejected"
     );
     let finished = finish(&callback, &cookie);
-    assert_eq!(finished.header("location: "), "/console/review");
+    assert_eq!(finished.header("location: "), "/console/cases");
     let session =
         Exchange::send(&server, 1, "GET /api/v1/session", &[&finished.cookie("tollgate_session")], "")
             .reply

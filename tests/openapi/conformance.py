@@ -89,23 +89,42 @@ send("post", POLICY + "/suppress", {"holder": "w", "lasts": "1d", "reason": "tes
 send("post", POLICY + "/labels", {"labels": [["s0", "fraud"], ["unknown", "fraud"]]})
 send("post", POLICY + "/import", {"columns": ["wallet_id", "spend_id", "cents", "at"], "rows": [["w", "i", 1, None]]})
 send("get", POLICY + "/links", query={"entity": "wallet", "key": "w", "via": "device"})
+send("get", "entities/types")
+for action, status in [("block", 200), ("allow", 409), ("reset", 200)]:
+    send("post", f"entities/{action}", {"entities": [{"type": "user", "key": "u"}]}, status=status)
+for path in ["entities", "entities/events", "entities/links"]:
+    send("get", path, query={"type": "wallet", "key": "w"})
 send("get", "streams/{name}", name="wallet_alerts")
 send("post", "roles/{name}", {"grants": ["SQLREAD"]}, name="readers")
 send("post", "users/{name}", {"roles": ["readers"]}, name="bob")
 for path in [
     *"health status exports streams admin/backup session users roles api-keys audit packs lists casework".split(),
-    *"decisions decisions/summary decisions/{id} decisions/about/{key}".split(),
+    *"decisions decisions/summary decisions/totals decisions/{id} decisions/about/{key}".split(),
     *[LEDGER, LEDGER + "/{holder}", POLICY + "/suppressions", POLICY + "/reviews"],
 ]:
     send("get", path)
 send("post", POLICY + "/reviews", {"id": "s3", "state": "claimed"})
 send("post", LEDGER + "/{holder}/revoke", {"reason": "test"})
+send("post", "webhooks", {"name": "app", "url": "http://127.0.0.1:1/"})
+for action, body in [("", {"enabled": True}), ("/rotate-secret", {}), ("/test", None), ("/retry", None)]:
+    send("post", "webhooks/{name}" + action, body, name="app")
+for path in ["webhooks", "webhooks/{name}", "webhooks/{name}/messages"]:
+    send("get", path, name="app")
+send("delete", "webhooks/{name}", name="app")
 send("delete", "users/{name}", name="bob")
 send("delete", "roles/{name}", name="readers")
 
 pulled = send("post", PACK + "/pull", {"bases": []})
 files = {name: text.replace("50000", "70000") for name, text in pulled["files"].items() if ".test." not in name}
 send("get", PACK + "/rulesets/{ruleset}", ruleset=pulled["ruleset"])
+edit = {"type": "add_rule", "rule": {"name": "added", "when": "cnts > 1", "action": "BLOCK"}}
+send("post", PACK + "/edit", {"policy": "spends", "edits": [edit]})
+DRAFT = PACK + "/drafts/{name}"
+draft = send("put", DRAFT, {"files": files, "base": 1}, name="a")
+draft = send("post", DRAFT + "/rebase", {"revision": draft["revision"]}, name="a")
+for path in [PACK + "/drafts", DRAFT]:
+    send("get", path, name="a")
+send("delete", DRAFT, query={"revision": draft["revision"]}, name="a")
 for action in ["/check", "/diff", "/backtest", "/shadow", ""]:
     send("post", PACK + action, {"files": files})
 for action in ["/report", "/rollback"]:

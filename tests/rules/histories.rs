@@ -46,7 +46,7 @@ fn a_tap_is_explained_by_the_taps_before_it() {
     call(&server, "ProcessExit", json!([4242, MORNING_MS + 6 * MINUTE_MS, 9, -1, 0]));
     let history = &get(&server, "decisions/about/4242")["histories"][0];
     assert_eq!((&history["kind"], &history["row"]["balance"]), (&json!("card"), &json!(750)));
-    assert_eq!(history["description"], "pay per ride, 7.50 left, enabled");
+    assert_eq!(history["description"], "pay per ride, $7.50 left, enabled");
     let actions = json!(["FRAUD", "FRAUD", "ACCEPT", "ACCEPT", "ACCEPT", "ACCEPT", null, "ACCEPT"]);
     assert_eq!(json!(pluck(&history["events"], "action")), actions);
 

@@ -73,6 +73,11 @@ fn large_models_survive_restart_and_failover() {
     for line in ["rules backtest shop", "rules shadow shop", "rules deploy shop"] {
         run(node, line);
     }
+    let edited = post(node, "/api/v1/packs/shop/edit", &json!({})).json();
+    assert!(edited["policies"][0]["scope"]["definitions"]["fraud"].is_string(), "{edited}");
+    let draft = json!({ "files": edited["files"], "base": 1 }).to_string();
+    node.request(&node.credentials, "PUT", "/api/v1/packs/shop/drafts/a", &draft).unwrap();
+    assert_eq!(http::get(node.http, "/api/v1/packs/shop/drafts/a").unwrap().json()["files"], edited["files"]);
     cluster.fail_over();
     let leader = cluster.leader();
     let node = &cluster.nodes[leader];
@@ -122,7 +127,7 @@ fn inline_model_keeps_its_ruleset_and_failing_tests_block_deployment() {
     fs::write(pack.join("pays.test.toml"), case).unwrap();
     let run = |line: &str| cli(&server, home.path(), line);
     assert_eq!(run("rules diff shop").unwrap().trim(), "no difference");
-    assert!(run("rules deploy shop").unwrap().contains(&format!("{ruleset} was already active")));
+    assert!(run("rules deploy shop").unwrap().contains(&format!("{ruleset} (version 1) was already active")));
 
     fs::write(pack.join("m.json"), model(2.5, 0)).unwrap();
     assert!(run("rules deploy shop").unwrap_err().contains("pays.test.toml: blocks: event 1"));

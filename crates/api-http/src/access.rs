@@ -82,9 +82,18 @@ pub(crate) fn requirement(method: &Method, path: &str) -> Requirement {
         (_, ["packs", _] | ["packs", _, "shadow" | "rollback"] | ["packs", _, "policies", _, "run"]) => {
             Change(Rules)
         }
+        (true, ["packs", _, "rulesets", _, "tests"]) => Read(Rules),
+        (_, ["packs", _, "test" | "generate"] | ["packs", _, "backtests", ..]) => Read(Rules),
+        (_, ["packs", _, "edit"]) | (true, ["packs", _, "drafts", ..]) => Read(Rules),
+        (false, ["packs", _, "drafts", ..]) => Change(Rules),
         (_, ["packs", _, "policies", _, "import"]) => Change(Rules),
+        (true, ["entities", ..]) => Read(Decisions),
+        (false, ["entities", ..]) => Change(Review),
         (true, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Read(Review),
         (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
+        (true, ["cases", ..]) => Read(Review),
+        (true, ["comments"]) => Read(Decisions),
+        (false, ["cases" | "comments", ..]) => Change(Review),
         // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.
         (_, ["tokens"]) => Read(Personal),
         // The SQL service authorizes and audits each statement.
@@ -92,6 +101,8 @@ pub(crate) fn requirement(method: &Method, path: &str) -> Requirement {
         (_, ["audit"]) => Read(Audit),
         // Account changes write their audit records in their own transactions.
         (_, ["users" | "roles" | "api-keys", ..]) => Read(Admin),
+        // The handlers audit each change with its destination.
+        (_, ["webhooks", ..]) => Read(Admin),
         _ => Change(Admin),
     }
 }
@@ -110,7 +121,7 @@ impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parts: Vec<&str> = self.path.split('/').take(10).collect();
         let key_index = match parts[..] {
-            ["", "api", "v1", "decisions", "summary"] => None,
+            ["", "api", "v1", "decisions", "activity" | "export" | "summary" | "totals"] => None,
             ["", "api", "v1", "decisions", "about", _, ..] => Some(5),
             ["", "api", "v1", "decisions", _, ..] => Some(4),
             ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),

@@ -33,6 +33,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
         .routes(routes!(roles))
         .routes(routes!(put_role, remove_role))
         .merge(api_keys::routes())
+        .merge(crate::webhooks::routes())
         .routes(routes!(audit_log))
 }
 

@@ -4,6 +4,7 @@ use crate::{
     HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, QueryParams, TimestampArg, author_of},
     decisions::{masked_entries, masked_for},
+    entities::links::{LinkFilter, search},
     error::ApiError,
     procedures,
 };
@@ -14,7 +15,7 @@ use axum::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
 use tollgate_casework::{
-    links::{EntityLinks, LinksFind},
+    links::EntityLinks,
     masking,
     overview::CaseworkOverview,
     responses::ReviewPage,
@@ -61,7 +62,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
         .routes(routes!(links))
 }
 
-/// Get the review queues, ledgers and lists that packs declare
+/// Get the policies, review queues, ledgers and lists that packs declare
 #[utoipa::path(
     get,
     path = "/api/v1/casework",
@@ -70,7 +71,7 @@ pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
     responses((status = 200, description = "The declarations.", body = CaseworkOverview)),
 )]
 async fn overview(State(context): AppState) -> Result<Json<CaseworkOverview>, ApiError> {
-    Ok(Json(CaseworkOverview::of(context.router.registry().policies())))
+    Ok(Json(CaseworkOverview::of(context.router.registry().mask_context())))
 }
 
 async fn run_call<C: SystemCall>(State(context): AppState, call: C) -> Result<Json<C::Answer>, ApiError> {
@@ -112,7 +113,7 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
 
 /// Requires the PERSONAL permission and audits the access. Lookups by key need it too, because a caller could
 /// otherwise discover keys by enumeration.
-fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiError> {
+pub(crate) fn require_personal(caller: &Caller, verb: &str, keys: &str) -> Result<(), ApiError> {
     caller.require(Permission::Personal, format_args!("{verb} {keys} (personal data)"))?;
     caller.audit_personal_read(keys);
     Ok(())
@@ -568,5 +569,11 @@ async fn links(
 ) -> Result<Json<EntityLinks>, ApiError> {
     authorize_key_listing(&node, &caller, &policy.pack)?;
     let Links { entity, key, via, depth } = request;
-    run_call(node, LinksFind { policy, entity, key, via, depth: depth.unwrap_or(2) }).await
+    if !matches!(depth, None | Some(1 | 2)) || entity == via || via.contains(',') {
+        return Err(ApiError::malformed("`depth` must be 1 or 2, and `via` must name one other entity"));
+    }
+    let (depth, policy) = (Some(2 * depth.unwrap_or(2)), Some(format!("{}.{}", policy.pack, policy.policy)));
+    let (types, follow_hubs) = (Some(via), Some(true));
+    let filter = LinkFilter { entity_type: entity, key, depth, types, policy, follow_hubs };
+    Ok(Json(search(&node, &caller, filter).await?.into()))
 }

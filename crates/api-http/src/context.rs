@@ -23,6 +23,7 @@ use tollgate_services::{
         consumer_lag::ConsumerLagSource, historical_packs::HistoricalExposures, identity::NodeIdentity,
         node_status::StatusSource,
     },
+    webhooks::WebhookService,
 };
 use tollgate_sys::memory_pool::MemoryPool;
 
@@ -43,6 +44,7 @@ pub struct HttpContext {
     pub schemas: Arc<Schemas>,
     pub sql: Arc<SqlService>,
     pub rules: Arc<RulesService>,
+    pub webhooks: Arc<WebhookService>,
     pub historical_exposures: HistoricalExposures,
 }
 
@@ -58,6 +60,7 @@ impl HttpContext {
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.
 pub struct AdminContext {
+    pub webhooks: Arc<WebhookService>,
     pub identity: NodeIdentity,
     pub config: Arc<Config>,
     pub replication: Replication,

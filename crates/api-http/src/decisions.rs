@@ -1,4 +1,4 @@
-//! Handlers for `/api/v1/decisions`: recent decisions, totals per policy, and the explanation of a decision.
+//! Handlers for `/api/v1/decisions`: counters per policy, and the explanation of a decision.
 
 use crate::{
     HttpContext,
@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use tollgate_casework::{
-    decisions::{DECISIONS_MAX, DecisionFind, DecisionsLatest, EncodedDecision},
+    decisions::{DecisionFind, EncodedDecision},
     explanation,
-    histories::{action_of, first_key},
+    histories::first_key,
     masking,
-    responses::{DecisionExplanation, DecisionSummary},
+    responses::DecisionExplanation,
 };
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
@@ -33,111 +33,7 @@ use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(summary)).routes(routes!(explain))
-}
-
-/// The decisions to return.
-#[derive(Deserialize, IntoParams)]
-#[serde(deny_unknown_fields)]
-#[into_params(parameter_in = Query)]
-struct DecisionFilter {
-    /// The maximum number of decisions. The default is 50.
-    limit: Option<usize>,
-    /// A cursor from an earlier response. Only newer decisions are returned.
-    #[param(value_type = Option<String>)]
-    after: Option<i64>,
-    /// An action, as the policy names it.
-    action: Option<String>,
-    /// A comma-separated list of outcomes: `accept`, `review`, `reject` or `block`.
-    outcome: Option<String>,
-    /// A policy name.
-    policy: Option<String>,
-    /// A rule that must have matched.
-    rule: Option<String>,
-    /// The key of an entity, of any kind, that the decision concerns.
-    about: Option<String>,
-}
-
-/// The most recent decisions that match a filter.
-#[derive(Serialize, ToSchema)]
-struct DecisionPage {
-    /// The time of the request.
-    as_of: String,
-    /// The `after` parameter with which to poll for newer decisions.
-    cursor: String,
-    /// The decisions, newest first.
-    decisions: Vec<DecisionSummary>,
-}
-
-const DEFAULT_LIMIT: usize = 50;
-
-/// Maximum number of decisions scanned per request, which bounds the cost of a selective filter.
-const SCANNED_MAX: usize = 20_000;
-
-/// List recent decisions
-#[utoipa::path(
-    get,
-    path = "/api/v1/decisions",
-    operation_id = "list_decisions",
-    tag = "decisions",
-    params(DecisionFilter),
-    responses((status = 200, description = "The matching decisions.", body = DecisionPage)),
-)]
-async fn list(
-    State(context): State<Arc<HttpContext>>,
-    Extension(caller): Extension<Caller>,
-    QueryParams(filter): QueryParams<DecisionFilter>,
-) -> Result<Json<DecisionPage>, ApiError> {
-    // A filter may decode thousands of decisions.
-    budget::offload_handler().await;
-    let mut outcomes = parse_outcomes(filter.outcome.as_deref())?;
-    let limit = filter.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX);
-    let (registry, now_us) = (context.router.registry(), clock::wall_us());
-    let (mut found, mut newest_us, mut scanned) = (Vec::new(), filter.after.unwrap_or(0), 0);
-    // Read the decisions of compiled procedures before the stored decisions of policies. In the opposite
-    // order, their timestamps could move the cursor past a decision that was stored between the two reads.
-    outcomes.retain(|outcome| filter.action.as_ref().is_none_or(|action| action == action_of(*outcome)));
-    // Compiled procedures do not record matching rules for accepted events.
-    outcomes.retain(|outcome| filter.rule.is_none() || *outcome != Outcome::Accept);
-    let mut recorded =
-        histories::newest(&context, &caller, filter.about.as_deref(), newest_us, limit, &outcomes).await?;
-    recorded.retain(|(_, summary)| filter.matches(summary));
-    let (mut before_us, mut complete_us) = (i64::MAX, i64::MAX);
-    while found.len() < limit && scanned < SCANNED_MAX {
-        let Page { decisions: page, next_us, read_us } =
-            page_before(&context, before_us, limit.max(DEFAULT_LIMIT)).await?;
-        complete_us = complete_us.min(read_us);
-        scanned += page.len();
-        for (id, decision) in page {
-            newest_us = newest_us.max(decision.decided_us);
-            let policy = active_policy(&registry, &decision);
-            if filter.after.is_some_and(|after_us| decision.decided_us <= after_us) {
-                before_us = 0;
-                break;
-            }
-            let mut summary = explanation::summary(&id, &decision, policy.as_ref());
-            if filter.matches(&summary) && found.len() < limit {
-                summary.grounds =
-                    policy.and_then(|policy| explanation::effective_reasons_for(&policy, &decision));
-                found.push((decision.decided_us, summary));
-            }
-        }
-        match next_us {
-            Some(next_us) if before_us > 0 => before_us = next_us,
-            _ => break,
-        }
-    }
-    found.extend(recorded);
-    found.sort_by_key(|(at_us, _)| std::cmp::Reverse(*at_us));
-    let newest_us = found.first().map_or(newest_us, |(at_us, _)| newest_us.max(*at_us));
-    // Partitions are read at different times. After its read, a partition can still make decisions that are
-    // older than the newest one in this page, so the cursor must not pass the earliest read time.
-    let cursor = newest_us.min(complete_us).max(filter.after.unwrap_or(0));
-    let found: Vec<_> = found.into_iter().take(limit).map(|(_, summary)| summary).collect();
-    let mut found = masked_for(&context, &registry, &caller, found, "recent decisions").await?;
-    // Filter again after masking, so that callers cannot discover masked keys by enumeration.
-    found.retain(|summary| filter.matches(summary));
-    Ok(Json(DecisionPage { as_of: iso(now_us), cursor: cursor.to_string(), decisions: found }))
+    OpenApiRouter::new().routes(routes!(summary)).routes(routes!(explain))
 }
 
 /// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
@@ -153,57 +49,6 @@ pub(crate) fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiErr
         })
     };
     words.split(',').map(outcome).collect()
-}
-
-impl DecisionFilter {
-    fn matches(&self, DecisionSummary { decision, rules, .. }: &DecisionSummary) -> bool {
-        let is_outcome = |wanted: &String| wanted.split(',').any(|wanted| decision.outcome == wanted);
-        let is_about = |wanted: &String| {
-            decision.about.values().any(|key| match key {
-                Value::String(key) => key == wanted,
-                number => number.to_string().eq(wanted),
-            })
-        };
-        self.action.as_ref().is_none_or(|action| *action == decision.action)
-            && self.policy.as_ref().is_none_or(|policy| *policy == decision.policy)
-            && self.rule.as_ref().is_none_or(|rule| rules.contains(rule))
-            && self.outcome.as_ref().is_none_or(is_outcome)
-            && self.about.as_ref().is_none_or(is_about)
-    }
-}
-
-/// A page of decisions from all partitions, newest first.
-struct Page {
-    decisions: Vec<FoundDecision>,
-    /// The upper time bound of the next page, if there may be one.
-    next_us: Option<i64>,
-    /// The earliest time at which a partition was read.
-    read_us: i64,
-}
-
-/// Returns the newest decisions made before `before_us`.
-async fn page_before(context: &HttpContext, before_us: i64, limit: usize) -> Result<Page, ApiError> {
-    let mut calls = SystemCalls::new(&context.router);
-    let call = DecisionsLatest { before_us, limit: limit as i64 };
-    let handles = (0..context.router.ring().partitions()).map(|partition| calls.add(Some(partition), &call));
-    let handles = handles.collect::<Result<Vec<_>, _>>()?;
-    let mut results = calls.run().await?;
-    let (mut page, mut from_us, mut read_us) = (Vec::new(), None, i64::MAX);
-    for handle in handles {
-        let response = results.take(handle)?;
-        read_us = read_us.min(response.read_us);
-        let partition_decisions =
-            response.decisions.into_iter().map(decode).collect::<Result<Vec<_>, _>>()?;
-        // This partition reached the limit and may have older decisions. The merged page is therefore
-        // complete only back to the oldest decision that this partition returned.
-        if let Some((_, oldest)) = partition_decisions.last().filter(|_| partition_decisions.len() == limit) {
-            from_us = from_us.max(Some(oldest.decided_us));
-        }
-        page.extend(partition_decisions);
-    }
-    page.retain(|(_, decision)| Some(decision.decided_us) >= from_us);
-    page.sort_by_key(|(_, decision)| std::cmp::Reverse(decision.decided_us));
-    Ok(Page { decisions: page, next_us: from_us, read_us })
 }
 
 fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
@@ -249,7 +94,7 @@ async fn explain(
     budget::offload_handler().await;
     let registry = context.router.registry();
     if let Some(explained) = histories::explain(&context, &caller, &id).await? {
-        return Ok(Json(masked_for(&context, &registry, &caller, explained, "decision").await?));
+        return explanation_response(&context, &registry, &caller, explained).await;
     }
     let mut found = find(&context, &registry, &id).await?;
     let summary =
@@ -270,7 +115,21 @@ async fn explain(
         let history = histories::events_up_to(&context, &registry, &current, &key, times).await?;
         explained.history = Some(history);
     }
-    Ok(Json(masked_for(&context, &registry, &caller, explained, "decision").await?))
+    explanation_response(&context, &registry, &caller, explained).await
+}
+
+/// Masks an explanation and adds its version number.
+async fn explanation_response(
+    context: &HttpContext,
+    registry: &Registry,
+    caller: &Caller,
+    explained: DecisionExplanation,
+) -> Result<Json<DecisionExplanation>, ApiError> {
+    let versions = crate::versions::read(context, &explained.decision.pack).await?;
+    let ruleset = tollgate_rules::model::Ruleset::parse(&explained.version.ruleset);
+    let mut masked = masked_for(context, registry, caller, explained, "decision").await?;
+    masked.version_number = ruleset.and_then(|ruleset| versions.number(ruleset));
+    Ok(Json(masked))
 }
 
 /// Masks the personal data in `response` that the caller may not see. `source` names the data in the audit

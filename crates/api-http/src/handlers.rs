@@ -134,6 +134,9 @@ impl Handlers {
         let record =
             matches!(requirement, Requirement::Change(_)).then(|| caller.begin_change(action.to_string()));
         request.extensions_mut().insert(caller.clone());
+        if let Some(record) = &record {
+            request.extensions_mut().insert(record.clone());
+        }
         request.extensions_mut().insert(self.api.clone());
         let is_read =
             request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));

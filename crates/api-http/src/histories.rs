@@ -16,8 +16,8 @@ use std::{cmp::Reverse, sync::Arc};
 use tollgate_casework::{
     decisions::DECISIONS_MAX,
     explanation,
-    histories::{EntityHistory, EntityRead, EventFind, EventId, EventsNewest, PastEvent, outcome_bits},
-    responses::{DecisionExplanation, DecisionSummary, EntityHistoryPage, HistoryEvent},
+    histories::{EntityHistory, EntityRead, EventFind, EventId, outcome_bits},
+    responses::{DecisionExplanation, EntityHistoryPage, HistoryEvent},
 };
 use tollgate_node::{
     calls::system::{self, SystemCalls},
@@ -66,7 +66,7 @@ struct EntityHistories {
 const DEFAULT_LIMIT: usize = 50;
 
 /// A key with at least this many digits may be a card, account or phone number.
-const NUMBER_DIGITS_MIN: usize = 8;
+pub(crate) const NUMBER_DIGITS_MIN: usize = 8;
 
 /// The time bound, limit and outcome filter for reading an entity's events.
 #[derive(Clone, Copy)]
@@ -112,7 +112,8 @@ async fn show(
                 continue;
             }
             token_check = token_check.and_then(|()| policy.sources.entities[entity].check_token(&key));
-            if let Some(history) = read(&context, policy, entity, &key, page).await?.filter(has_data) {
+            let history = read(&context, policy, entity, &key, page).await?;
+            if let Some(history) = history.filter(|history| has_data(history) || history.is_partial) {
                 histories.push(explanation::history(policy, registry.catalog(), entity, &history));
             }
         }
@@ -125,7 +126,18 @@ async fn show(
     Ok(Json(masked_for(&context, &registry, &caller, response, "the history of").await?))
 }
 
-fn has_data(history: &EntityHistory) -> bool {
+/// Reads an entity's row, balances and newest event.
+pub(crate) async fn latest(
+    context: &HttpContext,
+    policy: &Policy,
+    entity: usize,
+    key: &str,
+) -> Result<Option<EntityHistory>, ApiError> {
+    let page = Page { before_us: i64::MAX, limit: 1, outcomes: outcome_bits(Outcome::ALL) };
+    read(context, policy, entity, key, page).await
+}
+
+pub(crate) fn has_data(history: &EntityHistory) -> bool {
     let has_points = history.balances.iter().any(|balance| balance.points != 0);
     history.row.is_some() || !history.events.is_empty() || history.next_page_us.is_some() || has_points
 }
@@ -167,6 +179,7 @@ fn merge(mut merged: EntityHistory, other: EntityHistory) -> EntityHistory {
     merged.events.extend(other.events);
     EntityHistory {
         row: merged.row.or(other.row),
+        is_partial: merged.is_partial || other.is_partial,
         next_page_us: merged.next_page_us.max(other.next_page_us),
         ..merged
     }
@@ -196,42 +209,6 @@ fn may_look_up(caller: &Caller, registry: &Registry, policy: &Policy) -> bool {
         .entities
         .first()
         .is_none_or(|entity| caller.may_look_up(policy, registry.catalog(), &entity.name))
-}
-
-/// Returns the decisions of compiled procedures after `after_us` with their timestamps, newest first for each
-/// policy.
-pub(crate) async fn newest(
-    context: &HttpContext,
-    caller: &Caller,
-    about: Option<&str>,
-    after_us: i64,
-    limit: usize,
-    outcomes: &[Outcome],
-) -> Result<Vec<(i64, DecisionSummary)>, ApiError> {
-    let outcomes = outcome_bits(outcomes.iter().copied().filter(|outcome| *outcome != Outcome::None));
-    let (registry, mut found) = (context.router.registry(), Vec::new());
-    for policy in compiled_policies(&registry).filter(|_| outcomes != 0).collect::<Vec<_>>() {
-        let mut events: Vec<PastEvent> = match about {
-            Some(_) if !may_look_up(caller, &registry, policy) => continue,
-            Some(key) => {
-                // Exclude future-dated events, which would move the cursor past events that have yet to
-                // arrive.
-                let page = Page { before_us: clock::wall_us() + 1, limit, outcomes };
-                read(context, policy, 0, key, page).await?.map_or_else(Vec::new, |history| history.events)
-            }
-            None => {
-                let call =
-                    EventsNewest { policy: (&**policy).into(), after_us, limit: limit as u32, outcomes };
-                call_all_partitions(context, &call).await?.concat()
-            }
-        };
-        events.sort_by_key(|event| Reverse(event.at_us));
-        let events = events.iter().take_while(|event| event.at_us > after_us).take(limit);
-        found.extend(
-            events.filter_map(|event| Some((event.at_us, explanation::summarize_recorded(policy, event)?))),
-        );
-    }
-    Ok(found)
 }
 
 /// Explains a compiled procedure's decision. Returns `None` unless `text` is the ID of one of its events.

@@ -2,6 +2,7 @@
 //!
 //! The response is newline-delimited JSON: `progress` lines, followed by the result or an `error`.
 
+mod changes;
 mod training;
 
 use crate::{
@@ -18,6 +19,7 @@ use axum::{
     http::{StatusCode, header, request::Parts},
     response::{IntoResponse, Response},
 };
+use changes::StoredBacktests;
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
 use tokio::{
@@ -26,6 +28,7 @@ use tokio::{
 };
 use tollgate_analysis::{
     Period, RankingOptions,
+    changes::Baseline,
     results::{BacktestResult, PackReport},
 };
 use tollgate_casework::masking;
@@ -53,6 +56,9 @@ pub(crate) fn routes(context: &Arc<HttpContext>) -> OpenApiRouter {
         .routes(routes!(report))
         .routes(routes!(erase))
         .routes(routes!(run))
+        .routes(routes!(changes::list))
+        .routes(routes!(changes::export))
+        .layer(Extension(StoredBacktests::default()))
         .with_state((context.clone(), OperationLock::default()))
 }
 
@@ -79,6 +85,11 @@ struct BacktestRequest {
     until: Option<TimestampArg>,
     #[serde(default)]
     ranking: RankingOptions,
+    #[serde(default)]
+    baseline: Baseline,
+    /// Whether to store the changed decisions for up to an hour, under the `id` in the result.
+    #[serde(default)]
+    store_changes: bool,
 }
 
 /// Backtest rules against past events
@@ -96,6 +107,7 @@ struct BacktestRequest {
     )),
 )]
 async fn backtest(
+    Extension(stored): Extension<StoredBacktests>,
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
@@ -106,8 +118,15 @@ async fn backtest(
     // The candidate rules can read any column.
     caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
     let period = period(request.since, request.until);
+    let (node, runtime) = (context.clone(), tokio::runtime::Handle::current());
     stream_job(&context, &lock, caller, format, move |job| {
-        job.backtest(&pack, request.reinstate, period, request.ranking)
+        let (baseline, ranking) = (request.baseline, request.ranking);
+        let (result, changes) =
+            job.backtest(&pack, request.reinstate, period, ranking, baseline, request.store_changes)?;
+        Ok(BacktestResult {
+            id: changes.map(|changes| stored.add(node, &runtime, pack.name, changes)),
+            ..result
+        })
     })
     .await
 }
@@ -174,13 +193,18 @@ async fn report(
     )),
 )]
 async fn erase(
+    Extension(stored): Extension<StoredBacktests>,
     State((context, lock)): Jobs,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
     JsonBody(erasure): JsonBody<Erasure>,
 ) -> Result<JobStream<ErasureResult>, ApiError> {
-    stream_job(&context, &lock, caller, format, move |job| job.erase(&pack, &erasure)).await
+    stream_job(&context, &lock, caller, format, move |job| {
+        stored.clear();
+        job.erase(&pack, &erasure)
+    })
+    .await
 }
 
 /// Run a scheduled policy now

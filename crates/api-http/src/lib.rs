@@ -6,6 +6,7 @@
 
 mod access;
 mod accounts;
+mod activity;
 mod admin;
 mod api_keys;
 mod arguments;
@@ -14,12 +15,16 @@ mod bank_messages;
 mod body;
 mod budget;
 mod call;
+mod cases;
 mod casework;
 mod cluster;
+mod comments;
 mod connection;
 mod console;
 mod context;
 mod decisions;
+mod drafts;
+mod entities;
 mod error;
 mod exports;
 mod handlers;
@@ -34,6 +39,8 @@ mod metrics;
 mod model_files;
 mod openapi;
 mod origins;
+mod pack_edits;
+mod pack_tools;
 mod packs;
 mod parameters;
 mod policies;
@@ -44,13 +51,16 @@ mod relay;
 mod results;
 mod revocation;
 mod schemas;
+mod search;
 mod session;
 mod spans;
 mod sql;
 mod status;
 mod streams;
 mod tokens;
+mod versions;
 mod volt_json;
+mod webhooks;
 
 use axum::http::{Method, StatusCode, Uri};
 #[doc(hidden)]
@@ -115,12 +125,20 @@ fn router(
         .routes(routes!(mcp::handle))
         .routes(routes!(openapi::show))
         .merge(decisions::routes())
+        .merge(search::routes())
+        .merge(activity::routes())
+        .merge(entities::routes())
         .merge(histories::routes())
         .merge(lists::routes())
         .merge(tokens::routes())
         .merge(packs::routes())
+        .routes(routes!(pack_edits::handle))
+        .merge(drafts::routes())
+        .merge(pack_tools::routes())
         .merge(model_files::routes())
+        .merge(cases::routes())
         .merge(casework::routes())
+        .merge(comments::routes())
         .merge(session::routes())
         .merge(accounts::routes())
         // Confluent specifies the registry's API, and the console is not an API.

@@ -5,8 +5,10 @@
 use crate::{
     HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, author_of},
+    drafts,
     error::ApiError,
     procedures::identity,
+    versions::{self, VersionReference},
 };
 use axum::{
     extract::{Extension, Path, State},
@@ -28,7 +30,7 @@ use tollgate_rules::{
     Diagnostic, PackError,
     compile::costs,
     deploy::{
-        deployments::{Deployment, DeploymentEntry, DeploymentTerms, DeploymentsRead, common_base},
+        deployments::{DeploymentEntry, DeploymentKind, DeploymentTerms, DeploymentsRead, common_base},
         diff::Difference,
     },
     model::{Guard, Ruleset, iso},
@@ -65,6 +67,23 @@ pub(crate) fn deployed_pack(context: &HttpContext, name: &str) -> Result<PackDef
     Ok(active_pack(&context.router.registry(), name)?.clone())
 }
 
+/// Like [`deployed_pack`], but returns a pack without files if its first deployment awaits approval.
+pub(crate) async fn deployed_or_proposed(context: &HttpContext, name: &str) -> Result<PackDef, ApiError> {
+    let deployed = deployed_pack(context, name);
+    if deployed.is_err() && tollgate_rules::is_name(name) {
+        let history = system::call(&context.router, Some(0), DeploymentsRead { pack: name.into() }).await?;
+        if history.last().is_some_and(|last| last.kind == DeploymentKind::Proposal) {
+            return Ok(PackDef { name: name.into(), files: Vec::new() });
+        }
+    }
+    deployed
+}
+
+/// Returns the files of a pack without its attachments.
+pub(crate) fn files_of(pack: &PackDef) -> Files {
+    pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name)).cloned().collect()
+}
+
 /// Builds a pack from uploaded files, rejecting reserved file names.
 pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError> {
     if let Some(file) = files.keys().find(|file| tollgate_rules::is_attachment(file)) {
@@ -90,6 +109,8 @@ struct ActivePack {
     pack: String,
     /// The version, as 16 hexadecimal digits.
     ruleset: String,
+    /// The version number, starting at 1.
+    version: Option<u32>,
     /// The version that runs in shadow mode.
     shadow: Option<String>,
     guards: Vec<RuleGuard>,
@@ -110,23 +131,23 @@ struct ActivePack {
 )]
 async fn list(State(context): AppState) -> Result<Json<PackList>, ApiError> {
     let registry = context.router.registry();
-    let packs = registry.catalog().packs.iter().map(|pack| {
+    let mut packs = Vec::new();
+    for pack in &registry.catalog().packs {
+        let ruleset = active_ruleset(&registry, pack);
+        let version = versions::read(&context, &pack.name).await?.number(ruleset);
         let policies = registry.policies().of_pack(&pack.name);
-        let files = pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name));
-        ActivePack {
+        packs.push(ActivePack {
             pack: pack.name.clone(),
-            ruleset: active_ruleset(&registry, pack).to_string(),
+            ruleset: ruleset.to_string(),
+            version,
             shadow: tollgate_rules::compile::shadow::pack_of(pack)
                 .map(|shadow| tollgate_rules::ruleset(&shadow).to_string()),
             guards: guards_of(pack),
             policies: policies.map(|policy| policy.id.name.clone()).collect(),
-            files: files.cloned().collect::<Files>(),
-        }
-    });
-    Ok(Json(PackList {
-        packs: packs.collect(),
-        four_eyes: context.rules.change_control.requires_four_eyes(),
-    }))
+            files: files_of(pack),
+        });
+    }
+    Ok(Json(PackList { packs, four_eyes: context.rules.change_control.requires_four_eyes() }))
 }
 
 fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
@@ -139,6 +160,8 @@ fn parse_ruleset(parameter: &str, text: &str) -> Result<Ruleset, ApiError> {
 struct PackVersion {
     pack: String,
     ruleset: String,
+    /// The version number, or null if the ruleset has never been active.
+    version: Option<u32>,
     /// The file contents by name.
     #[schema(value_type = BTreeMap<String, String>)]
     files: Files,
@@ -152,7 +175,7 @@ struct PackVersion {
     tag = "packs",
     params(
         ("pack" = String, Path, description = "The pack name."),
-        ("ruleset" = String, Path, description = "The version, as 16 hexadecimal digits."),
+        ("ruleset" = String, Path, description = "A version number, or a ruleset of 16 hexadecimal digits."),
     ),
     responses((status = 200, description = "The files.", body = PackVersion)),
 )]
@@ -160,9 +183,22 @@ async fn ruleset_files(
     State(context): AppState,
     Path((name, ruleset)): Path<(String, String)>,
 ) -> Result<Json<PackVersion>, ApiError> {
-    let (pack, ruleset) = (deployed_pack(&context, &name)?, parse_ruleset("ruleset", &ruleset)?);
-    let files: Files = version(&context.rules, &pack, ruleset).await?.files.into_iter().collect();
-    Ok(Json(PackVersion { pack: pack.name.clone(), ruleset: ruleset.to_string(), files }))
+    let pack = deployed_or_proposed(&context, &name).await?;
+    let ruleset = VersionReference::Text(ruleset).resolve(&context, &pack.name, "ruleset").await?;
+    let files = files_of(&version(&context.rules, &pack, ruleset).await?);
+    let version = versions::read(&context, &pack.name).await?.number(ruleset);
+    Ok(Json(PackVersion { pack: pack.name, ruleset: ruleset.to_string(), version, files }))
+}
+
+/// Returns the given version of an active pack, which defaults to the active one.
+async fn select_version(
+    context: &HttpContext,
+    active: &PackDef,
+    parameter: &str,
+    wanted: Option<VersionReference>,
+) -> Result<PackDef, ApiError> {
+    let Some(wanted) = wanted else { return Ok(active.clone()) };
+    Ok(version(&context.rules, active, wanted.resolve(context, &active.name, parameter).await?).await?)
 }
 
 fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
@@ -177,14 +213,17 @@ struct PullRequest {
     /// The versions that the copy has been based on, oldest first.
     #[serde(default)]
     bases: Vec<String>,
+    ruleset: Option<VersionReference>,
 }
 
 /// The active version of a pack, and the base for merging it into a local copy.
 #[derive(Serialize, ToSchema)]
 struct PullResult {
     pack: String,
-    /// The active version.
+    /// The requested version, which defaults to the active one.
     ruleset: String,
+    /// The version number, or null if the ruleset has never been active.
+    version: Option<u32>,
     /// The file contents by name.
     #[schema(value_type = BTreeMap<String, String>)]
     files: Files,
@@ -217,9 +256,10 @@ async fn pull(
         Some(base) => version(&context.rules, pack, base).await?.files.into_iter().collect(),
         None => Files::new(),
     };
-    let files: Files =
-        pack.files.iter().filter(|(name, _)| !tollgate_rules::is_attachment(name)).cloned().collect();
-    Ok(Json(PullResult { pack: pack.name.clone(), ruleset: ruleset.to_string(), files, base_files }))
+    let pulled = select_version(&context, pack, "ruleset", request.ruleset).await?;
+    let (ruleset, files) = analyze(move || (tollgate_rules::ruleset(&pulled), files_of(&pulled))).await?;
+    let version = versions::read(&context, &pack.name).await?.number(ruleset);
+    Ok(Json(PullResult { pack: pack.name.clone(), ruleset: ruleset.to_string(), version, files, base_files }))
 }
 
 /// A guard, which demotes a rule that declines far more events than its backtest predicted.
@@ -248,22 +288,28 @@ fn guards_of(pack: &PackDef) -> Vec<RuleGuard> {
     guards::of(pack).into_iter().flat_map(policy_guards).collect()
 }
 
-fn deploy_request(
+async fn deploy_request(
+    (context, pack): (&HttpContext, &str),
     caller: &Caller,
     headers: &HeaderMap,
     author: Option<Author>,
     note: Option<String>,
-) -> DeployRequest {
+) -> Result<DeployRequest, ApiError> {
     let expected_ruleset =
         headers.get(header::IF_MATCH).map(|expected| expected.to_str().unwrap_or_default());
-    let expected_ruleset = expected_ruleset.map(|expected| expected.trim_matches('"').to_string());
-    DeployRequest {
+    let mut expected_ruleset = expected_ruleset.map(|expected| expected.trim_matches('"').to_string());
+    if let Some(number) = expected_ruleset.clone().and_then(|text| VersionReference::Text(text).number())
+        && let Some(ruleset) = versions::read(context, pack).await?.ruleset(number)
+    {
+        expected_ruleset = Some(ruleset.to_string());
+    }
+    Ok(DeployRequest {
         caller: Some(caller.clone()),
         author: author_of(caller, author),
         note,
         expected_ruleset,
         ..DeployRequest::default()
-    }
+    })
 }
 
 /// The result of a deployment or rollback.
@@ -272,6 +318,8 @@ struct DeployResult {
     pack: String,
     /// The version that was activated or proposed.
     ruleset: String,
+    /// The version number, or null if the ruleset has never been active.
+    version: Option<u32>,
     /// The version that was active before the request, or null for a new pack.
     before: Option<String>,
     /// Whether the change awaits approval by a second user.
@@ -280,15 +328,19 @@ struct DeployResult {
     warnings: Vec<String>,
 }
 
-fn deploy_response(
+async fn deploy_response(
     context: &HttpContext,
     name: &str,
     before: &Registry,
     receipt: Receipt,
 ) -> (StatusCode, Json<DeployResult>) {
+    // The change has committed, so later failures must not fail the request.
+    let _ = drafts::remove_deployed(context, name).await;
+    let versions = versions::read(context, name).await.ok();
     let body = DeployResult {
         pack: name.to_string(),
         ruleset: receipt.ruleset.to_string(),
+        version: versions.and_then(|versions| versions.number(receipt.ruleset)),
         before: active_pack(before, name).ok().map(|pack| active_ruleset(before, pack).to_string()),
         proposal: receipt.is_proposal,
         guards: active_pack(&context.router.registry(), name).map(guards_of).unwrap_or_default(),
@@ -370,18 +422,20 @@ async fn deploy(
     let name = active_pack(&before, &name).map_or(name, |pack| pack.name.clone());
     let guard = request.guard.map(|guard| GuardRequest { lasts_us: guard.lasts.0, per_million: guard.rules });
     let terms = DeploymentTerms { is_rollback: false, guard, reinstates: request.reinstate };
-    let mut deployment =
-        DeployRequest { terms, ..deploy_request(&caller, &headers, request.author, request.note) };
+    let mut deployment = DeployRequest {
+        terms,
+        ..deploy_request((&context, &name), &caller, &headers, request.author, request.note).await?
+    };
     deployment.skips_tests = request.skip_tests;
     if let Some(bases) = request.bases {
         let (bases, author) = (parse_bases(&bases)?, deployment.author.clone());
         deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
     }
     let receipt = deployment.deploy(&context.rules, candidate(name.clone(), request.files)?).await?;
-    Ok(deploy_response(&context, &name, &before, receipt))
+    Ok(deploy_response(&context, &name, &before, receipt).await)
 }
 
-/// A version of a pack to validate, compare or run in shadow mode.
+/// A version of a pack to validate or run in shadow mode.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct PackCandidate {
@@ -398,10 +452,10 @@ struct PackCandidate {
 
 /// The result of compiling a pack.
 #[derive(Serialize, ToSchema)]
-struct PackCheck {
+pub(crate) struct PackCheck {
     /// The version that the files would have.
     ruleset: String,
-    findings: Vec<Diagnostic>,
+    pub(crate) findings: Vec<Diagnostic>,
     /// The reads that the rules perform. Empty if the pack has errors.
     costs: Vec<RuleCost>,
 }
@@ -433,32 +487,40 @@ async fn check(
     let (registry, pack) =
         (context.router.registry(), candidate(deployed_pack(&context, &name)?.name, request.files)?);
     let _models = models::load(&context.router, &pack).await?;
-    let checked = analyze(move || {
-        let mut costs = Vec::new();
-        let findings = match check_pack(&registry, &pack) {
-            Ok((after, warnings)) => {
-                for policy in after.policies().of_pack(&pack.name) {
-                    for cost in costs::rule_costs(policy) {
-                        costs.push(RuleCost {
-                            policy: policy.id.name.clone(),
-                            rules: cost.rules.into_iter().map(String::from).collect(),
-                            reads: cost.text,
-                        });
-                    }
-                }
-                warnings
-            }
-            Err(findings) => findings,
-        };
-        PackCheck { ruleset: tollgate_rules::ruleset(&pack).to_string(), findings, costs }
-    });
-    Ok(Json(checked.await?))
+    Ok(Json(analyze(move || check_files(&registry, &pack).0).await?))
+}
+
+/// Compiles a pack. If it has no errors, also returns the registry that deploying it would produce.
+pub(crate) fn check_files(registry: &Registry, pack: &PackDef) -> (PackCheck, Option<Registry>) {
+    let (after, findings) = match check_pack(registry, pack) {
+        Ok((after, warnings)) => (Some(after), warnings),
+        Err(findings) => (None, findings),
+    };
+    let mut costs = Vec::new();
+    for policy in after.iter().flat_map(|after| after.policies().of_pack(&pack.name)) {
+        costs.extend(costs::rule_costs(policy).into_iter().map(|cost| RuleCost {
+            policy: policy.id.name.clone(),
+            rules: cost.rules.into_iter().map(String::from).collect(),
+            reads: cost.text,
+        }));
+    }
+    (PackCheck { ruleset: tollgate_rules::ruleset(pack).to_string(), findings, costs }, after)
 }
 
 /// The differences between two versions of a pack, ignoring formatting and comments.
 #[derive(Serialize, ToSchema)]
 struct PackDiff {
     differences: Vec<Difference>,
+}
+
+/// Pack files and the version to compare them with, which defaults to the active one.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct PackComparison {
+    /// The file contents by name.
+    #[serde(default)]
+    files: BTreeMap<String, String>,
+    against: Option<VersionReference>,
 }
 
 /// Compare pack files with the deployed version
@@ -468,22 +530,25 @@ struct PackDiff {
     operation_id = "diff_pack",
     tag = "packs",
     params(("pack" = String, Path, description = "The pack name.")),
-    request_body = PackCandidate,
+    request_body = PackComparison,
     responses((status = 200, description = "The differences.", body = PackDiff)),
 )]
 async fn diff(
     State(context): AppState,
     Path(name): Path<String>,
-    JsonBody(request): JsonBody<PackCandidate>,
+    JsonBody(request): JsonBody<PackComparison>,
 ) -> Result<Json<PackDiff>, ApiError> {
-    let (before, after) = (deployed_pack(&context, &name)?, candidate(name, request.files)?);
+    let (before, after) = (deployed_or_proposed(&context, &name).await?, candidate(name, request.files)?);
+    let before = select_version(&context, &before, "against", request.against).await?;
     let differences = analyze(move || tollgate_rules::deploy::diff::between(&before, &after)).await?;
     Ok(Json(PackDiff { differences }))
 }
 
 /// Analyzes one pack at a time, on a blocking thread. An analysis is bounded but cannot be canceled, so it
 /// holds its permit even if the client disconnects.
-async fn analyze<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, ApiError> {
+pub(crate) async fn analyze<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, ApiError> {
     static RUNNING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let permit = RUNNING.lock().await;
     let result = tokio::task::spawn_blocking(move || {
@@ -525,7 +590,8 @@ async fn shadow(
     JsonBody(request): JsonBody<PackCandidate>,
 ) -> Result<Json<ShadowResult>, ApiError> {
     let (name, stops_shadow) = (deployed_pack(&context, &name)?.name, request.files.is_empty());
-    let receipt = deploy_request(&caller, &headers, request.author, request.note)
+    let receipt = deploy_request((&context, &name), &caller, &headers, request.author, request.note)
+        .await?
         .shadow(&context.rules, candidate(name.clone(), request.files)?)
         .await?;
     Ok(Json(ShadowResult {
@@ -540,7 +606,7 @@ async fn shadow(
 #[serde(deny_unknown_fields)]
 struct RollbackRequest {
     /// The version to activate. The default is the previous one.
-    to: Option<String>,
+    to: Option<VersionReference>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
     author: Option<Author>,
@@ -580,11 +646,15 @@ async fn roll_back(
             "rollback does not support Idempotency-Key; specify the target ruleset to make retries safe";
         return Err(ApiError::parameter("to", reason));
     }
-    let to = request.to.map(|to| parse_ruleset("to", &to));
-    let receipt = deploy_request(&caller, &headers, request.author, request.note)
-        .roll_back(&context.rules, &before.name, to.transpose()?)
+    let to = match request.to {
+        Some(to) => Some(to.resolve(&context, &before.name, "to").await?),
+        None => None,
+    };
+    let receipt = deploy_request((&context, &before.name), &caller, &headers, request.author, request.note)
+        .await?
+        .roll_back(&context.rules, &before.name, to)
         .await?;
-    Ok(deploy_response(&context, &before.name, &registry, receipt))
+    Ok(deploy_response(&context, &before.name, &registry, receipt).await)
 }
 
 /// A pack's deployment history and current guards.
@@ -605,10 +675,11 @@ struct PackHistory {
     responses((status = 200, description = "The history.", body = PackHistory)),
 )]
 async fn history(State(context): AppState, Path(name): Path<String>) -> Result<Json<PackHistory>, ApiError> {
-    let pack = deployed_pack(&context, &name)?;
+    let pack = deployed_or_proposed(&context, &name).await?;
     let lines = system::call(&context.router, Some(0), DeploymentsRead { pack: pack.name.clone() }).await?;
+    let versions = versions::read(&context, &pack.name).await?;
     Ok(Json(PackHistory {
-        history: lines.iter().map(Deployment::describe).collect(),
+        history: lines.iter().map(|line| line.describe(&versions)).collect(),
         guards: guards_of(&pack),
     }))
 }

@@ -29,6 +29,7 @@ use tollgate_procedures::{
     builtin::streams::{self, STREAM_READ_ROWS_MAX, StreamBounds, StreamPage, StreamRead},
 };
 use tollgate_registry::privileges::Permission;
+use tollgate_rules::runtime::notifications;
 use tollgate_schema::{
     catalog::{TableDef, TableKind},
     codec::{
@@ -75,7 +76,7 @@ pub(crate) async fn read(
     if !caller.privileges().may_read(catalog, &name) {
         return Err(caller.deny_reading(&name).into());
     }
-    let id = catalog.find(&name).filter(|&id| catalog.table(id).is_user_stream());
+    let id = catalog.find(&name).filter(|&id| catalog.table(id).is_readable_stream());
     let id = id.ok_or_else(|| {
         let hint = did_you_mean(&name, catalog.streams().map(|def| def.name.as_str()));
         ApiError::not_found(format!("stream {name} does not exist{hint}"))
@@ -129,7 +130,7 @@ async fn read_replica(
     let read = move || {
         let view = executors.freeze_copy(partition, copy, READ_SNAPSHOT_TIMEOUT);
         let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
-        let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_user_stream());
+        let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_readable_stream());
         let stream = stream.ok_or_else(|| ApiError::not_found(format!("stream {name} does not exist")))?;
         let (mut tables, mut frame) = (Vec::new(), Vec::new());
         let mut results = Results::new(&mut tables);
@@ -285,14 +286,16 @@ pub(crate) async fn list(
     let catalog = registry.catalog();
     let rights = caller.privileges();
     let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
-    let mut streams: Vec<StreamInfo<'_>> = catalog.streams().filter(is_shown).map(stream_info).collect();
+    let built_in = notifications::streams_in_use(registry.policies());
+    let built_in = built_in.into_iter().filter_map(|name| Some(catalog.table(catalog.find(name)?)));
+    let mut streams = Vec::from_iter(catalog.streams().chain(built_in).filter(is_shown).map(stream_info));
     for partition in 0..context.config.partitions {
         let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
-        for bounds in StreamBounds::read(reply.success()?.tables).map_err(malformed)? {
-            let StreamBounds { stream, first_offset, next_offset } = bounds;
-            if let Some(stream_info) = streams.iter_mut().find(|stream_info| stream_info.name == stream) {
-                stream_info.partitions.push(StreamOffsets { partition, first_offset, next_offset });
-            }
+        let all = StreamBounds::read(reply.success()?.tables).map_err(malformed)?;
+        for stream in &mut streams {
+            let bounds = all.iter().find(|bounds| bounds.stream == stream.name);
+            let (first_offset, next_offset) = bounds.map_or((0, 0), |it| (it.first_offset, it.next_offset));
+            stream.partitions.push(StreamOffsets { partition, first_offset, next_offset });
         }
     }
     json_response(StatusCode::OK, to_json(&StreamList { streams })?)
@@ -301,6 +304,7 @@ pub(crate) async fn list(
 fn stream_info(def: &TableDef) -> StreamInfo<'_> {
     let name_of = |&column: &usize| def.columns[column].name.as_str();
     let (key, topic) = match &def.kind {
+        _ if def.is_notification_stream() => (Vec::new(), Some(def.name.as_str())),
         TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.as_deref()),
         _ => (Vec::new(), None),
     };

@@ -295,7 +295,8 @@ impl Topics {
         let mut all: Vec<DeclaredTopic> = Vec::new();
         let from_schema = registry.catalog().topics.iter().map(|def| (def.clone(), None));
         let from_config = configured.iter().map(|config| (def_of(config), Some(config)));
-        for (def, config) in from_schema.chain(from_config) {
+        let built_in = self.built_in(registry, configured).into_iter().map(|def| (def, None));
+        for (def, config) in from_schema.chain(from_config).chain(built_in) {
             let failed = |reason: String| TopicError { topic: def.name.clone(), reason };
             check_name(&def.name).map_err(|(_, text)| failed(text))?;
             let id = declared_id(&def.name);
@@ -341,6 +342,24 @@ impl Topics {
             }
         }
         Ok(all)
+    }
+
+    /// Returns a JSON topic for each built-in stream that is in use, unless another topic has its name.
+    fn built_in(&self, registry: &Registry, configured: &[TopicConfig]) -> Vec<TopicDef> {
+        let (catalog, known) = (registry.catalog(), self.known.read());
+        let created = known.by_name.values().filter(|topic| !topic.is_declared()).map(|topic| &topic.name);
+        let declared = catalog.topics.iter().map(|it| &it.name).chain(configured.iter().map(|it| &it.name));
+        let mut streams = tollgate_rules::runtime::notifications::streams_in_use(registry.policies());
+        created.chain(declared).for_each(|name| streams.retain(|stream| !name.eq_ignore_ascii_case(stream)));
+        let topics =
+            streams.into_iter().filter(|stream| catalog.find(stream).is_some()).map(|stream| TopicDef {
+                name: stream.to_string(),
+                source: TopicSource::Stream(stream.to_string()),
+                profile: None,
+                allow: Vec::new(),
+                properties: vec![("consumer.format".to_string(), "json".to_string())],
+            });
+        topics.collect()
     }
 
     /// Adds a dead letter topic for each exported stream, with one partition per data partition.

@@ -11,7 +11,10 @@ use disk::{DiskExpiry, Search};
 use std::ops::Bound;
 use tollgate_procedures::builtin::{self, exports};
 use tollgate_registry::Registry;
-use tollgate_rules::DecisionRetention;
+use tollgate_rules::{
+    DecisionRetention,
+    runtime::{cases, notifications},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization, Ttl},
     record::column_value,
@@ -53,15 +56,30 @@ impl Retention {
         }
     }
 
-    /// Returns the offset of the first stream row to retain.
-    fn first_retained_offset(&self, store: &Store, stream: TableId, next: u64) -> u64 {
-        let name = &store.catalog().table(stream).name;
+    /// Returns the offset of the first row that the stream's row limit retains.
+    fn first_within_limit(&self, store: &Store, stream: TableId, next: u64) -> u64 {
+        let (def, first) = (store.catalog().table(stream), next.saturating_sub(self.stream_rows));
+        if def.is_notification_stream() {
+            let undelivered = exports::slowest_webhook(store, &def.name).unwrap_or(next);
+            first.min(undelivered).max(next.saturating_sub(notifications::ROWS_MAX))
+        } else if def.name == builtin::audit::STREAM {
+            first.min(next.saturating_sub(builtin::audit::ROWS_RETAINED_MIN))
+        } else {
+            first
+        }
+    }
+
+    /// Removes the stream's rows before the offset `before`, except those that an export still needs.
+    fn trim(&self, store: &mut Store, stream: TableId, before: u64) {
+        let (name, (first, next)) = (&store.catalog().table(stream).name, store.stream_bounds(stream));
         let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
         });
-        let rows_min = if name == builtin::audit::STREAM { builtin::audit::ROWS_RETAINED_MIN } else { 0 };
-        unexported.fold(next.saturating_sub(self.stream_rows.max(rows_min)), u64::min)
+        let before = unexported.fold(before, u64::min);
+        if before > first {
+            store.trim_stream(stream, before);
+        }
     }
 }
 
@@ -174,6 +192,7 @@ impl Expiry {
         store.release_pins();
         store.discard_copy_changes();
         self.trim_streams(store, retention);
+        self.expire_notifications(store, now_us, retention);
         if !builtin::has_tables(store) {
             return;
         }
@@ -188,11 +207,22 @@ impl Expiry {
     pub(crate) fn trim_streams(&self, store: &mut Store, retention: &Retention) {
         for &stream in &self.streams {
             let (first, next) = store.stream_bounds(stream);
-            if next - first > retention.stream_rows {
-                let first_retained = retention.first_retained_offset(store, stream, next);
-                if first_retained > first {
-                    store.trim_stream(stream, first_retained);
-                }
+            if next - first > retention.stream_rows.min(notifications::ROWS_MAX) {
+                let before = retention.first_within_limit(store, stream, next);
+                retention.trim(store, stream, before);
+            }
+        }
+    }
+
+    /// Enforces the age limit of the built-in streams.
+    fn expire_notifications(&self, store: &mut Store, now_us: i64, retention: &Retention) {
+        const ROWS_PER_TICK_MAX: usize = 1_000;
+        let cutoff_us = now_us.saturating_sub(notifications::RETENTION_US);
+        for &stream in &self.streams {
+            if store.catalog().table(stream).is_notification_stream() {
+                let oldest = store.stream_read(stream, 0, ROWS_PER_TICK_MAX);
+                let last = oldest.take_while(|(_, at_us, _)| *at_us < cutoff_us).last().map(|row| row.0);
+                last.into_iter().for_each(|last| retention.trim(store, stream, last + 1));
             }
         }
     }
@@ -260,6 +290,9 @@ impl TtlTable {
                 expired
             }
         };
+        if let Err(error) = cases::before_delete(store, table, expired.iter().map(RowBuf::as_ref), now_us) {
+            tracing::error!(%error, "cannot remove expired reviews from their cases");
+        }
         let deleted =
             expired.iter().filter(|row| delete(store, self.table, &def, row.as_ref())).count() as u64;
         self.is_failing &= deleted == 0;
@@ -433,6 +466,23 @@ mod tests {
 
         fn run(&mut self) {
             self.expiry.run(&mut self.store, &self.registry, self.now_us, &RETENTION);
+        }
+    }
+
+    #[test]
+    fn built_in_streams_wait_for_webhooks_up_to_their_row_and_age_limits() {
+        let World { registry, mut store, mut expiry, now_us } = World::new();
+        let (name, rows) = ("TOLLGATE_FINDINGS", notifications::ROWS_MAX);
+        let (stream, row) = (store.catalog().find(name).unwrap(), vec![Value::from(""); 12]);
+        (0..rows as i64 + 5).for_each(|at| dynamic::insert(&mut store, stream, &row, now_us + at).unwrap());
+        let later_us = now_us + notifications::RETENTION_US + 30;
+        for (position, at_us, first) in
+            [(0, now_us, 5), (9, now_us, 9), (9, later_us, 30), (rows, later_us, rows - 45)]
+        {
+            let tx = &mut Tx::new(&mut store, &builtin::FIRST_TABLES, at_us, 0);
+            exports::commit_position(tx, "webhook:app", name, position as i64).unwrap();
+            expiry.run(&mut store, &registry, at_us, &RETENTION);
+            assert_eq!(store.stream_bounds(stream).0, first);
         }
     }
 

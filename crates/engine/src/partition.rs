@@ -19,7 +19,10 @@ use crate::{
 use events::PartitionEvent;
 use std::sync::Arc;
 use tollgate_cluster::{consensus::Digest, replica::Position};
-use tollgate_procedures::{builtin::logs, transaction::Decision};
+use tollgate_procedures::{
+    builtin::{logs, streams},
+    transaction::Decision,
+};
 use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
@@ -321,9 +324,7 @@ impl Partition {
 
     /// Returns the ID, first offset and next offset of each stream that clients can read.
     pub fn streams(&self) -> Vec<(TableId, u64, u64)> {
-        let tables = self.store.catalog().tables.iter().zip(0..);
-        let streams = tables.filter(|(def, _)| def.is_user_stream());
-        streams
+        streams::listed(&self.store)
             .map(|(_, id)| {
                 let (first, next) = self.store.stream_bounds(id);
                 (id, first, next)

@@ -132,4 +132,7 @@ sys.exit(JsonStrictValidator(SchemaVersion.V1_5).validate_str(open(sys.argv[1]).
     for (name, is_linked) in [("raft", true), ("object_store", true), ("proptest", false), ("syn", false)] {
         assert_eq!(sbom.contains(&format!("\"pkg:cargo/{name}@")), is_linked, "{name}");
     }
+    for (name, is_bundled) in [("preact", true), ("%40codemirror/view", true), ("esbuild", false)] {
+        assert_eq!(sbom.contains(&format!("\"pkg:npm/{name}@")), is_bundled, "{name}");
+    }
 }

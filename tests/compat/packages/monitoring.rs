@@ -88,7 +88,7 @@ fn alert_expressions(prometheus: &Prometheus) -> Vec<String> {
 
 #[test]
 fn dashboard_and_alert_expressions_return_data() {
-    // A single-node cluster with an export, a backup and a consumer group exposes every metric.
+    // A single-node cluster with an export, a backup, a webhook and a consumer group exposes every metric.
     let export =
         format!("[[export]]\nname = 'alerts'\nbrokers = '{}'\nstreams = ['FRAUD']\n", free_address());
     let backups = tempfile::tempdir().unwrap();
@@ -99,6 +99,8 @@ fn dashboard_and_alert_expressions_return_data() {
     let node = &cluster.nodes[0];
     load(node);
     KafkaClient::connect(node).commit("readers", "FRAUD", &[(0, 0)]);
+    let webhook = r#"{"name": "app", "url": "http://localhost/"}"#;
+    assert_eq!(http::post(node.http, "/api/v1/webhooks", "application/json", webhook).unwrap().status, 200);
 
     let mut pending = [dashboard_expressions(), alert_expressions(&prometheus)].concat();
     assert!(pending.len() > 35, "{pending:#?}");

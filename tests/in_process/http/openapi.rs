@@ -56,7 +56,7 @@ fn every_operation_is_fully_described() {
             without_body.insert(path.rsplit('/').next().unwrap());
         }
     }
-    assert_eq!(without_body, ["accept-clock", "drain", "run", "snapshot"].into());
+    assert_eq!(without_body, ["accept-clock", "drain", "retry", "run", "snapshot", "test"].into());
     assert!(server.get("/").body.contains("<td>POST</td><td>/api/v1/sql</td><td>Run SQL"));
 }
 

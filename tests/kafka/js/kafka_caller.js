@@ -70,7 +70,8 @@ async function readAll(topic, count) {
 }
 
 function keyed(prefix, count) {
-  return Array.from({ length: count }, (_, number) => ({ key: `key ${number}`, value: `${prefix} ${number}` }));
+  const record = (_, number) => ({ key: `key ${number}`, value: `${prefix} ${number}` });
+  return Array.from({ length: count }, record);
 }
 
 const valuesOf = (messages) => messages.map(({ value }) => value).sort();
@@ -105,7 +106,8 @@ async function group() {
   const [remaining, leaving] = await Promise.all([new Member(name, topic).start(), new Member(name,
       topic).start()]);
   await until("two consumers share four partitions", () =>
-    remaining.partitions.length === 2 && new Set([...remaining.partitions, ...leaving.partitions]).size === 4);
+    remaining.partitions.length === 2 &&
+      new Set([...remaining.partitions, ...leaving.partitions]).size === 4);
   const first = keyed("first", 200);
   await sendAll(topic, first);
   const both = () => [...remaining.values(), ...leaving.values()];

@@ -107,10 +107,10 @@ impl Write for ChunkWriter {
 }
 
 /// A response body that ends normally only if its job succeeds. Dropping it cancels the job.
-struct Download {
-    first: Option<Bytes>,
-    chunks: mpsc::Receiver<Bytes>,
-    events: mpsc::Receiver<JobEvent<()>>,
+pub(super) struct Download {
+    pub(super) first: Option<Bytes>,
+    pub(super) chunks: mpsc::Receiver<Bytes>,
+    pub(super) events: mpsc::Receiver<JobEvent<()>>,
 }
 
 impl Download {

@@ -5,6 +5,7 @@ mod exposition;
 mod kafka;
 #[cfg(test)]
 mod tests;
+mod webhooks;
 
 use crate::AdminContext;
 use axum::{
@@ -13,6 +14,7 @@ use axum::{
 };
 use exposition::{Exposition, Family};
 use std::sync::Arc;
+use tollgate_casework::webhooks::WebhookStatus;
 use tollgate_node::{
     peers::report::ClusterReport, runtime::status_board::PartitionRole, security::SecurityStatus,
 };
@@ -37,10 +39,10 @@ pub(crate) async fn show(
 ) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     let lags = kafka::read(&*context.consumer_lag).await;
-    ([content_type], render(&NodeStatus::gather(&context.status), &lags))
+    ([content_type], render(&NodeStatus::gather(&context.status), &lags, &context.webhooks.cached_statuses()))
 }
 
-fn render(status: &NodeStatus, lags: &ConsumerLag) -> String {
+fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -> String {
     let mut out = Exposition::default();
     calls(&mut out, &status.calls);
     tables(&mut out, &status.storage.tables);
@@ -49,6 +51,7 @@ fn render(status: &NodeStatus, lags: &ConsumerLag) -> String {
     status.cluster.iter().for_each(|report| cluster(&mut out, report));
     streams(&mut out, &status.storage);
     exports(&mut out, &status.exports);
+    webhooks::write(&mut out, webhooks);
     kafka::write(&mut out, lags);
     log(&mut out, &status.log);
     snapshots(&mut out, status);

@@ -6,6 +6,7 @@
 
 mod deployed;
 mod values;
+mod webhooks;
 
 use crate::{
     HttpContext,
@@ -78,6 +79,7 @@ impl ApiDescription {
                 add_access_and_errors(operation, requirement);
             }
         }
+        webhooks::add_messages(&mut document);
         document["security"] = json!(credentials());
         document["components"]["securitySchemes"] = security_schemes();
         document["components"]["responses"] = error_responses();

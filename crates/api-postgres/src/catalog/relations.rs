@@ -1,6 +1,6 @@
 //! Presents tables, streams, views and indexes as PostgreSQL relations, with OIDs and lowercase names.
 
-use super::{CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC};
+use super::{CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC, TOLLGATE};
 use crate::types;
 use tollgate_registry::privileges::Permission;
 use tollgate_schema::{
@@ -8,8 +8,8 @@ use tollgate_schema::{
     ddl,
     value::Value,
 };
-use tollgate_services::status::storage::TableStatus;
-use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view};
+use tollgate_services::{sql::readable_views, status::storage::TableStatus};
+use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view, system_view::ViewDefinition};
 
 /// Size of the OID range reserved for a table and its indexes, constraints and column defaults. The range is
 /// derived from the table ID, so OIDs are stable.
@@ -221,6 +221,20 @@ fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
     })
 }
 
+fn system_view(view: &ViewDefinition) -> Relation {
+    let columns = view.columns.iter().map(|(name, sql_type)| Column::new(*name, *sql_type));
+    Relation {
+        // The names of user-defined views are uppercase, so their hashes differ.
+        oid: QUERY_VIEW_OIDS + i64::from(crc32c::crc32c(view.name.as_bytes()) >> 4),
+        name: view.name.to_string(),
+        namespace: TOLLGATE,
+        kind: Kind::View(None),
+        attributes: columns.map(Attribute::computed).collect(),
+        table: None,
+        description: None,
+    }
+}
+
 impl CatalogContext {
     /// Returns the relations visible to the caller, sorted by OID.
     pub(super) fn relations(&self) -> &[Relation] {
@@ -246,6 +260,7 @@ impl CatalogContext {
             let views = views.filter_map(|view| query_view(catalog, view));
             let mut relations: Vec<Relation> =
                 computed.chain(ids.flat_map(|id| stored(catalog, id))).chain(views).collect();
+            relations.extend(readable_views(&self.viewer.caller).map(system_view));
             relations.sort_by_key(|relation| relation.oid);
             relations
         })

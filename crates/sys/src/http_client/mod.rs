@@ -139,3 +139,36 @@ impl Client {
         Ok(Response { status: response.status().as_u16(), headers, body: body.into() })
     }
 }
+
+/// A client that posts messages to one URL and reuses its connections. It must stay on one runtime.
+#[derive(Clone)]
+pub struct PostClient {
+    client: reqwest::Client,
+    url: reqwest::Url,
+}
+
+impl PostClient {
+    /// The amount of a response body that is read so that the connection can be reused.
+    const DRAINED_BYTES_MAX: usize = 64 << 10;
+
+    /// Creates a client that trusts the system's CA certificates. `timeout` applies to each exchange.
+    pub fn new(url: &Url, timeout: Duration) -> Result<PostClient, RequestError> {
+        let builder = service_builder(url, None).map_err(|error| RequestError(error.to_string()))?;
+        let url = url.to_reqwest().map_err(|error| RequestError(format!("the URL {error}")))?;
+        Ok(PostClient { client: builder.timeout(timeout).build()?, url })
+    }
+
+    /// Sends the request once. The body of the response is discarded.
+    pub async fn post(&self, headers: &[(&str, &str)], body: String) -> Result<Response, RequestError> {
+        let request = self.client.post(self.url.clone()).body(body);
+        let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
+        let (mut response, mut bytes) = (request.send().await?, 0);
+        while bytes < Self::DRAINED_BYTES_MAX
+            && let Ok(Some(chunk)) = response.chunk().await
+        {
+            bytes += chunk.len();
+        }
+        let headers = std::mem::take(response.headers_mut());
+        Ok(Response { status: response.status().as_u16(), headers, body: Bytes::new() })
+    }
+}

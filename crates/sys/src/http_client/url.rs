@@ -88,7 +88,7 @@ impl Url {
     }
 
     /// Returns whether the host is one at which a cloud platform serves this machine's credentials.
-    pub(super) fn is_metadata_service(&self) -> bool {
+    pub fn is_metadata_service(&self) -> bool {
         match self.host.trim_matches(['[', ']']).parse() {
             Ok(IpAddr::V4(address)) => address.is_link_local(),
             Ok(IpAddr::V6(address)) => address.segments().starts_with(&[0xfd00, 0xec2]),

@@ -1,0 +1,322 @@
+//! Blocks and allows entities by changing the lists that the active rules check.
+
+use super::Directory;
+use crate::{
+    HttpContext,
+    arguments::{Author, DurationArg, Json, JsonBody, author_of},
+    budget,
+    decisions::masked_entries,
+    error::ApiError,
+};
+use axum::{
+    extract::{Extension, State},
+    http::StatusCode,
+};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+use tollgate_casework::entities::{
+    EntitySource,
+    lists::{
+        EntityStatus, ListEffect, ListLookup, ListMembership, ListRule, ListsChange, MembershipsRead,
+        list_rules, lists_of, status,
+    },
+};
+use tollgate_node::{calls::system, security::Caller};
+use tollgate_registry::privileges::Permission;
+use tollgate_rules::{
+    Policy,
+    model::clip,
+    runtime::lists::{EntryText, ListChange, ListEntry},
+};
+use tollgate_sys::clock;
+use utoipa::ToSchema;
+
+/// The number of entities per request. The transaction locks all partitions, so it must be short.
+const ENTITIES_MAX: usize = 250;
+
+type Listing = (Option<EntityStatus>, Vec<ListMembership>);
+
+fn rules_by_source<'a>(directory: &'a Directory<'_>) -> Vec<(&'a EntitySource, Vec<ListRule>)> {
+    directory.sources.iter().map(|source| (source, list_rules(source))).collect()
+}
+
+/// Returns the status and unmasked list entries of each type and key, or nothing if the caller may not read
+/// lists.
+pub(super) async fn read(
+    directory: &Directory<'_>,
+    entities: &[(&str, &str)],
+) -> Result<Vec<Listing>, ApiError> {
+    if !directory.caller.privileges().has(Permission::Review) {
+        return Ok(Vec::new());
+    }
+    let (sources, mut call) = (rules_by_source(directory), MembershipsRead { entities: Vec::new() });
+    for (entity_type, key) in entities {
+        let mut lookups = BTreeSet::new();
+        for (source, rules) in sources.iter().filter(|(source, _)| source.name() == *entity_type) {
+            let Some(key) = source.key(key) else { continue };
+            lookups.extend(
+                lists_of(source, rules).map(|list| ListLookup { list: list.name.clone(), key: key.clone() }),
+            );
+        }
+        call.entities.push(Vec::from_iter(lookups));
+    }
+    let found = system::call(&directory.context.router, Some(0), call).await?;
+    let mut by_type: BTreeMap<&str, Vec<ListRule>> = BTreeMap::new();
+    for (source, rules) in sources {
+        by_type.entry(source.name()).or_default().extend(rules);
+    }
+    let listings = entities.iter().zip(found);
+    Ok(listings
+        .map(|((name, _), lists)| (by_type.get(name).and_then(|rules| status(rules, &lists)), lists))
+        .collect())
+}
+
+/// Masks the reasons that rules wrote.
+pub(super) fn masked(
+    directory: &Directory<'_>,
+    entries: Vec<ListMembership>,
+) -> Result<Vec<ListMembership>, ApiError> {
+    let names = Vec::from_iter(entries.iter().map(|entry| entry.list.clone()));
+    let writes = |policy: &Policy| policy.sources.lists.iter().any(|list| names.contains(&list.name));
+    masked_entries(directory.context, directory.caller, writes, entries, "list entry reasons")
+}
+
+/// The type and key of an entity.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct EntityIdentifier {
+    #[serde(rename = "type")]
+    entity_type: String,
+    key: EntryText,
+}
+
+/// The entities to block or allow in one transaction.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EntityListRequest {
+    /// From 1 to 250 entities.
+    entities: Vec<EntityIdentifier>,
+    /// The lists to add the entities to. The default is one list for each policy and entity type.
+    lists: Option<Vec<String>>,
+    /// The lifetime of the entries, such as `7d`. They are permanent by default.
+    #[schema(value_type = Option<String>)]
+    expires_in: Option<DurationArg>,
+    reason: Option<String>,
+    /// The author to record if authentication is disabled.
+    #[schema(value_type = Option<String>)]
+    author: Option<Author>,
+}
+
+/// The entities to remove from blocklists and allowlists in one transaction.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct EntityResetRequest {
+    /// From 1 to 250 entities.
+    entities: Vec<EntityIdentifier>,
+    /// The lists to remove the entities from. The default is all of their blocklists and allowlists.
+    lists: Option<Vec<String>>,
+}
+
+/// The result of blocking, allowing or resetting entities.
+#[derive(Serialize, ToSchema)]
+pub(super) struct EntityListResult {
+    /// The number of entries added or replaced.
+    added: usize,
+    /// The number of entries removed.
+    removed: i64,
+    /// The affected policies, as `pack.policy`.
+    policies: Vec<String>,
+    /// The entities that did not get the requested status, because another entry still matches them.
+    warnings: Vec<String>,
+}
+
+/// Block entities
+///
+/// Adds the entities to blocklists, and removes them from the allowlists of the affected policies.
+#[utoipa::path(
+    post,
+    path = "/api/v1/entities/block",
+    operation_id = "block_entities",
+    tag = "casework",
+    request_body = EntityListRequest,
+    responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
+)]
+pub(super) async fn block(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(request): JsonBody<EntityListRequest>,
+) -> Result<Json<EntityListResult>, ApiError> {
+    apply(&Directory::new(&context, &caller), Some(ListEffect::Block), request).await.map(Json)
+}
+
+/// Allow entities
+///
+/// Adds the entities to allowlists, and removes them from the default blocklists of the affected policies.
+#[utoipa::path(
+    post,
+    path = "/api/v1/entities/allow",
+    operation_id = "allow_entities",
+    tag = "casework",
+    request_body = EntityListRequest,
+    responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
+)]
+pub(super) async fn allow(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(request): JsonBody<EntityListRequest>,
+) -> Result<Json<EntityListResult>, ApiError> {
+    apply(&Directory::new(&context, &caller), Some(ListEffect::Allow), request).await.map(Json)
+}
+
+/// Remove entities from blocklists and allowlists
+#[utoipa::path(
+    post,
+    path = "/api/v1/entities/reset",
+    operation_id = "reset_entities",
+    tag = "casework",
+    request_body = EntityResetRequest,
+    responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
+)]
+pub(super) async fn reset(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    JsonBody(EntityResetRequest { entities, lists }): JsonBody<EntityResetRequest>,
+) -> Result<Json<EntityListResult>, ApiError> {
+    let request = EntityListRequest { entities, lists, expires_in: None, reason: None, author: None };
+    apply(&Directory::new(&context, &caller), None, request).await.map(Json)
+}
+
+/// The list changes of a request.
+#[derive(Default)]
+struct Plan {
+    /// Whether to add or remove each entry, by list.
+    entries: BTreeMap<String, BTreeMap<String, bool>>,
+    policies: BTreeSet<String>,
+}
+
+/// Determines the changes that give entities an effect, or that remove any effect if it is `None`.
+fn plan(
+    directory: &Directory<'_>,
+    effect: Option<ListEffect>,
+    request: &EntityListRequest,
+) -> Result<Plan, ApiError> {
+    let (all, mut plan, mut used) = (rules_by_source(directory), Plan::default(), BTreeSet::new());
+    let is_chosen = |rule: &&ListRule| {
+        effect.is_none_or(|effect| rule.effect == effect && rule.writable)
+            && request.lists.as_ref().map_or(rule.default || effect.is_none(), |it| it.contains(&rule.list))
+    };
+    for EntityIdentifier { entity_type, key: EntryText(key) } in &request.entities {
+        directory.resolve(entity_type, key)?;
+        let sources = all.iter().filter(|(source, _)| source.name() == entity_type);
+        let sources =
+            Vec::from_iter(sources.filter_map(|(source, rules)| Some((source, rules, source.key(key)?))));
+        let chosen =
+            BTreeSet::from_iter(sources.iter().flat_map(|it| it.1).filter(is_chosen).map(|rule| &rule.list));
+        if chosen.is_empty() {
+            return Err(no_list(entity_type, effect, request.lists.is_some()));
+        }
+        for (source, rules, key) in
+            sources.iter().filter(|it| it.1.iter().any(|rule| chosen.contains(&rule.list)))
+        {
+            plan.policies.insert(source.policy.id.full_name.clone());
+            for rule in rules.iter().filter(|rule| rule.writable) {
+                // Allowing an entity must not remove it from a special blocklist, such as a sanctions list.
+                let is_opposite = effect.is_some_and(|effect| effect != rule.effect)
+                    && (rule.default || rule.effect == ListEffect::Allow);
+                let adds = effect.is_some() && chosen.contains(&rule.list);
+                let list = source.policy.sources.lists.iter().find(|list| list.name == rule.list);
+                match list.and_then(|list| list.matching.entry_of_event(key)) {
+                    Some(entry) if is_opposite || chosen.contains(&rule.list) => {
+                        *plan.entries.entry(rule.list.clone()).or_default().entry(entry).or_default() |= adds;
+                    }
+                    None if adds => {
+                        return Err(ApiError::parameter(
+                            "key",
+                            format!("list {} requires an IP address", rule.list),
+                        ));
+                    }
+                    _ => {}
+                }
+            }
+        }
+        used.extend(chosen);
+    }
+    match request.lists.iter().flatten().find(|list| !used.contains(list)) {
+        Some(list) => Err(ApiError::parameter(
+            "lists",
+            format!("list {list:.128} does not apply to this request; see GET /api/v1/entities/types"),
+        )),
+        None => Ok(plan),
+    }
+}
+
+fn no_list(entity_type: &str, effect: Option<ListEffect>, has_lists: bool) -> ApiError {
+    let (list, action) = match effect {
+        Some(ListEffect::Block) => ("blocklist", "a declining action"),
+        Some(ListEffect::Allow) => ("allowlist", "an accepting action"),
+        None => ("blocklist or allowlist", "an action"),
+    };
+    if has_lists {
+        return ApiError::parameter(
+            "lists",
+            format!("contains no {list} for {entity_type}; see GET /api/v1/entities/types"),
+        );
+    }
+    let text = format!(
+        "no policy has any {list} for {entity_type}; declare one in [lists], and add a rule \
+         `COLUMN in lists.NAME` with {action}"
+    );
+    ApiError::new(StatusCode::CONFLICT, "no_list", text)
+}
+
+async fn apply(
+    directory: &Directory<'_>,
+    effect: Option<ListEffect>,
+    request: EntityListRequest,
+) -> Result<EntityListResult, ApiError> {
+    budget::offload_handler().await;
+    if !(1..=ENTITIES_MAX).contains(&request.entities.len()) {
+        return Err(ApiError::parameter("entities", format!("expected 1 to {ENTITIES_MAX} entities")));
+    }
+    if request.lists.as_ref().is_some_and(|lists| lists.len() > ENTITIES_MAX) {
+        return Err(ApiError::parameter("lists", format!("expected at most {ENTITIES_MAX} lists")));
+    }
+    if request.reason.as_ref().is_some_and(|reason| clip(reason) != reason) {
+        return Err(ApiError::parameter("reason", "must be at most 1024 bytes long"));
+    }
+    if request.expires_in.as_ref().is_some_and(|duration| duration.0 <= 0) {
+        return Err(ApiError::parameter("expires_in", "must be positive; omit it for permanent entries"));
+    }
+    let Plan { entries, policies } = plan(directory, effect, &request)?;
+    let until_us = request.expires_in.map(|duration| clock::wall_us().saturating_add(duration.0));
+    let (reason, author) = (request.reason, author_of(directory.caller, request.author));
+    let template = ListEntry { entry: String::new(), until_us, reason, author, at_us: 0 };
+    let changes = Vec::from_iter(entries.into_iter().map(|(list, entries)| {
+        let (put, remove): (Vec<_>, Vec<_>) = entries.into_iter().partition(|(_, adds)| *adds);
+        let put = put.into_iter().map(|(entry, _)| ListEntry { entry, ..template.clone() }).collect();
+        ListChange { list, put, remove: remove.into_iter().map(|(entry, _)| entry).collect() }
+    }));
+    let added = changes.iter().map(|change| change.put.len()).sum();
+    let removed = system::call(&directory.context.router, None, ListsChange { changes }).await?;
+    let entities = Vec::from_iter(request.entities.iter().map(|it| (&*it.entity_type, &*it.key.0)));
+    let mut warnings = directory.hidden_warnings(|source| entities.iter().any(|it| it.0 == source.name()));
+    let listings = read(directory, &entities).await?;
+    for ((entity_type, key), (status, lists)) in entities.iter().zip(listings) {
+        let state = match status {
+            Some(EntityStatus::Blocked) if effect != Some(ListEffect::Block) => "blocked",
+            Some(EntityStatus::Allowed) if effect != Some(ListEffect::Allow) => "allowed",
+            _ => continue,
+        };
+        let lists = Vec::from_iter(lists.iter().map(|it| format!("{} on {}", it.entry, it.list))).join(", ");
+        warnings.insert(format!("The {entity_type} {key} is still {state}. It matches {lists}."));
+    }
+    Ok(EntityListResult {
+        added,
+        removed,
+        policies: Vec::from_iter(policies),
+        warnings: Vec::from_iter(warnings),
+    })
+}

@@ -1,0 +1,158 @@
+//! Streams all matches of a search as CSV. Each page is read when the client has received the previous one.
+
+use super::{
+    pages::Search,
+    parameters::{FilterParams, invalid, selected},
+};
+use crate::{HttpContext, arguments::QueryParams, budget, error::ApiError};
+use axum::{
+    body::{Body, HttpBody},
+    extract::{Extension, State},
+    http::header,
+    response::{IntoResponse, Response},
+};
+use bytes::Bytes;
+use hyper::body::Frame;
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeSet,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, ready},
+};
+use tollgate_casework::responses::DecisionSummary;
+use tollgate_node::security::Caller;
+use tollgate_sys::offload;
+
+const PAGE_ROWS: usize = 500;
+const AUDIT_SOURCE: &str = "an export of decisions";
+const COLUMNS: &str = "id,event_id,decided_at,event_at,pack,policy,ruleset,action,outcome,score,amount,\
+                       currency,label,rules,reasons,imported";
+
+/// Export decisions as CSV
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions/export",
+    operation_id = "export_decisions",
+    tag = "decisions",
+    params(FilterParams),
+    responses((
+        status = 200,
+        description = "All matches, newest first. If the export fails midway, the connection is aborted.",
+        content((String = "text/csv")),
+    )),
+)]
+pub(super) async fn export(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    QueryParams(filter): QueryParams<FilterParams>,
+) -> Result<Response, ApiError> {
+    budget::offload_handler().await;
+    let ((filter, warnings), registry) = (filter.resolve(&context, &caller)?, context.router.registry());
+    // A file has no place for warnings.
+    if let Some(warning) = warnings.first() {
+        return Err(invalid(
+            "entity",
+            format!("{warning}; narrow the export with 'entity_type' or 'policy'"),
+        ));
+    }
+    caller.audit_personal_read(AUDIT_SOURCE);
+    let entities = selected(&registry, &filter).flat_map(|policy| &policy.sources.entities);
+    let entities = BTreeSet::from_iter(entities.map(|entity| entity.name.clone()));
+    let head = entities.iter().fold(COLUMNS.to_string(), |head, name| head + ",entity." + name) + "\r\n";
+    // An error in the first page can still determine the status.
+    let first = Export { search: Search::new(context, filter, None), caller, entities }.next(head).await?;
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"decisions.csv\""),
+    ];
+    Ok((headers, Body::new(Download(Some(Box::pin(async { Ok(first) }))))).into_response())
+}
+
+struct Export {
+    search: Search,
+    caller: Caller,
+    /// The entities that have a column.
+    entities: BTreeSet<String>,
+}
+
+/// A part of the file, and the export if it continues.
+type Chunk = Result<(String, Option<Export>), ApiError>;
+
+impl Export {
+    /// Appends the next page to `out`.
+    async fn next(mut self, mut out: String) -> Chunk {
+        let hits = self.search.next_page(PAGE_ROWS).await?;
+        for summary in self.search.summaries(&self.caller, hits, AUDIT_SOURCE).await? {
+            self.write_row(&summary, &mut out);
+        }
+        Ok((out, self.search.cursor().map(|_| self)))
+    }
+
+    fn write_row(&self, summary: &DecisionSummary, out: &mut String) {
+        let decision = &summary.decision;
+        let fields = json!([
+            decision.id,
+            decision.event,
+            decision.at,
+            decision.event_at,
+            decision.pack,
+            decision.policy,
+            summary.version.ruleset,
+            decision.action,
+            decision.outcome,
+            decision.score,
+            summary.amount,
+            summary.currency,
+            summary.label,
+            summary.rules.join("; "),
+            summary.grounds.as_ref().unwrap_or(&decision.reasons).join("; "),
+            summary.imported,
+        ]);
+        let keys = self.entities.iter().map(|name| decision.about.get(name).unwrap_or(&Value::Null));
+        let fields = fields.as_array().into_iter().flatten().chain(keys);
+        out.extend([&Vec::from_iter(fields.map(field)).join(","), "\r\n"]);
+    }
+}
+
+/// Formats a field according to RFC 4180. Text that a spreadsheet would evaluate gets a leading apostrophe.
+pub(crate) fn field(value: &Value) -> String {
+    let text = match value {
+        Value::Null => return String::new(),
+        Value::String(text) => text,
+        other => return other.to_string(),
+    };
+    let is_negative =
+        text.strip_prefix('-').is_some_and(|it| it.bytes().all(|it| b"0123456789.".contains(&it)));
+    let is_formula = text.starts_with(['\t', '\r', '\n'])
+        || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative;
+    match is_formula || text.contains(['"', ',', ';', '\t', '\r', '\n']) {
+        true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
+        false => text.clone(),
+    }
+}
+
+/// A response body that ends normally only if the search completes.
+struct Download(Option<Pin<Box<dyn Future<Output = Chunk> + Send>>>);
+
+impl HttpBody for Download {
+    type Data = Bytes;
+    type Error = String;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, String>>> {
+        let Some(next) = &mut self.0 else { return Poll::Ready(None) };
+        let chunk = ready!(next.as_mut().poll(cx));
+        self.0 = None;
+        let (text, rest) = chunk.map_err(|error| {
+            tracing::warn!(error = error.message, "decision export failed");
+            error.message
+        })?;
+        if let Some(rest) = rest {
+            self.0 = Some(Box::pin(offload::task(offload::run(rest.next(String::new())))));
+        }
+        Poll::Ready(Some(Ok(Frame::data(text.into()))))
+    }
+}

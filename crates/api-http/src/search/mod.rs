@@ -1,0 +1,101 @@
+//! Decision search: `/api/v1/decisions`, its CSV export and its totals (docs/guides/searching.md).
+
+pub(crate) mod export;
+mod pages;
+mod parameters;
+mod totals;
+
+use crate::{
+    HttpContext,
+    arguments::{Json, QueryParams},
+    budget,
+    error::ApiError,
+};
+use axum::extract::{Extension, State};
+use pages::Search;
+use parameters::{FilterParams, invalid};
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use tollgate_casework::{decisions::DECISIONS_MAX, responses::DecisionSummary, search::merge::Position};
+use tollgate_node::security::Caller;
+use tollgate_rules::model::iso;
+use tollgate_sys::clock;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new().routes(routes!(list)).routes(routes!(export::export)).routes(routes!(totals::totals))
+}
+
+const DEFAULT_LIMIT: usize = 50;
+
+/// The page to return.
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct PageParams {
+    /// The maximum number of decisions, up to 1,000. The default is 50.
+    limit: Option<usize>,
+    /// The `next_cursor` of the previous page. Send the same filters with it.
+    cursor: Option<String>,
+    /// The `cursor` of an earlier response. Only newer decisions are returned.
+    #[param(value_type = Option<String>)]
+    after: Option<i64>,
+}
+
+/// A page of matching decisions.
+#[derive(Serialize, ToSchema)]
+struct DecisionPage {
+    /// The time of the request.
+    as_of: String,
+    /// The `after` parameter with which to poll for newer decisions.
+    cursor: String,
+    /// The decisions, newest first. A page can be short or empty even though the search is not complete.
+    decisions: Vec<DecisionSummary>,
+    /// Whether the search has reached the start of the range.
+    complete: bool,
+    /// The `cursor` parameter that continues the search, or null if it is complete.
+    next_cursor: Option<String>,
+    /// The time back to which the search has come, or null if it is complete.
+    searched_to: Option<String>,
+    /// Descriptions of the entities that could not be searched.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// Search decisions
+#[utoipa::path(
+    get,
+    path = "/api/v1/decisions",
+    operation_id = "list_decisions",
+    tag = "decisions",
+    params(FilterParams, PageParams),
+    responses((status = 200, description = "The matching decisions.", body = DecisionPage)),
+)]
+async fn list(
+    State(context): State<Arc<HttpContext>>,
+    Extension(caller): Extension<Caller>,
+    QueryParams(filter): QueryParams<FilterParams>,
+    QueryParams(page): QueryParams<PageParams>,
+) -> Result<Json<DecisionPage>, ApiError> {
+    budget::offload_handler().await;
+    let (as_of, (mut filter, warnings)) = (iso(clock::wall_us()), filter.resolve(&context, &caller)?);
+    let parse =
+        |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
+    let cursor = page.cursor.as_deref().map(parse).transpose()?;
+    filter.from_us = filter.from_us.max(page.after.map_or(i64::MIN, |after_us| after_us.saturating_add(1)));
+    let mut search = Search::new(context, filter, cursor);
+    let hits = search.next_page(page.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX)).await?;
+    // Partitions are read at different times. After its read, a partition can still make decisions that are
+    // older than the newest one in this page, so polling must not skip past the earliest read.
+    let (next, newest_us) = (search.cursor(), hits.first().map(|hit| hit.position.at_us));
+    let newest_us = newest_us.or(next.map(|_| search.read_us)).unwrap_or(0).min(search.read_us);
+    Ok(Json(DecisionPage {
+        as_of,
+        cursor: newest_us.max(page.after.unwrap_or(0)).to_string(),
+        decisions: search.summaries(&caller, hits, "recent decisions").await?,
+        complete: next.is_none(),
+        next_cursor: next.map(|position| position.to_string()),
+        searched_to: next.map(|position| iso(position.at_us)),
+        warnings,
+    }))
+}

@@ -1,0 +1,139 @@
+//! Runs a search across the partitions, one page at a time.
+
+use super::parameters::{is_personal, selected};
+use crate::{HttpContext, decisions::masked_for, error::ApiError};
+use std::sync::Arc;
+use tollgate_casework::{
+    explanation,
+    responses::DecisionSummary,
+    search::{
+        EventSearch,
+        filter::Filter,
+        merge::{Hit, Merge, Position, Probe},
+        scan::DecisionSearch,
+    },
+};
+use tollgate_node::{calls::system::SystemCalls, runtime::mailbox::RunOn, security::Caller};
+use tollgate_registry::{Registry, privileges::Permission};
+use tollgate_rules::{PolicyName, runtime::stored_decision::StoredDecision};
+use tollgate_schema::mask::STARS;
+
+/// The work for which one call holds a partition, in decisions read.
+const CALL_WORK: u32 = 4096;
+/// The work after which a page ends early.
+const PAGE_WORK: u32 = 200_000;
+
+/// A search in progress.
+pub(super) struct Search {
+    context: Arc<HttpContext>,
+    filter: Filter,
+    /// Each partition, once for its stored decisions and once for each custom procedure.
+    sources: Vec<(u16, Option<PolicyName>)>,
+    merge: Merge,
+    /// The earliest time at which a partition was read.
+    pub(super) read_us: i64,
+}
+
+impl Search {
+    pub(super) fn new(context: Arc<HttpContext>, filter: Filter, cursor: Option<Position>) -> Search {
+        let (registry, partitions) = (context.router.registry(), context.router.ring().partitions());
+        let custom = selected(&registry, &filter).filter(|policy| policy.trigger.is_custom_procedure);
+        let kinds = custom.map(|policy| Some(PolicyName::from(&**policy))).chain([None]);
+        let sources =
+            Vec::from_iter(kinds.flat_map(|kind| (0..partitions).map(move |id| (id, kind.clone()))));
+        Search { context, filter, merge: Merge::new(sources.len(), cursor), sources, read_us: i64::MAX }
+    }
+
+    /// Returns the position at which the search continues, or `None` if it is complete.
+    pub(super) fn cursor(&self) -> Option<Position> {
+        self.merge.cursor()
+    }
+
+    /// Returns the next `limit` matches, or fewer if the search ends or reaches its work limit.
+    pub(super) async fn next_page(&mut self, limit: usize) -> Result<Vec<Hit>, ApiError> {
+        let (mut hits, mut work) = (Vec::new(), 0);
+        // Matches are usually spread over the partitions. If they are not, the batches grow.
+        let mut batch = limit / usize::from(self.context.router.ring().partitions()) + 2;
+        loop {
+            hits.extend(std::iter::from_fn(|| self.merge.pop()).take(limit - hits.len()));
+            if hits.len() == limit || work >= PAGE_WORK || self.cursor().is_none() {
+                return Ok(hits);
+            }
+            // The extra match shows whether a full page is the last one.
+            batch = batch.min(limit - hits.len() + 1);
+            work += self.probe(batch as u32).await?;
+            batch *= 2;
+        }
+    }
+
+    /// Continues the sources that have run out of matches, and returns their work.
+    async fn probe(&mut self, limit: u32) -> Result<u32, ApiError> {
+        let (mut calls, mut handles, mut work) = (SystemCalls::new(&self.context.router), Vec::new(), 0);
+        for (source, before) in self.merge.starved() {
+            let (partition, policy) = self.sources[source].clone();
+            let probe = Probe { filter: self.filter.clone(), partition, before, limit, work: CALL_WORK };
+            let handle = match policy {
+                Some(policy) => calls.add(Some(partition), &EventSearch { policy, probe }),
+                None => calls.add(Some(partition), &DecisionSearch { probe }),
+            };
+            handles.push((source, handle?));
+        }
+        let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+        for (source, handle) in handles {
+            let matches = results.take(handle)?;
+            (work, self.read_us) = (work + matches.work, self.read_us.min(matches.read_us));
+            self.merge.supply(source, matches);
+        }
+        Ok(work)
+    }
+
+    /// Formats and masks matches. `source` names the data in the audit log.
+    pub(super) async fn summaries(
+        &self,
+        caller: &Caller,
+        hits: Vec<Hit>,
+        source: &str,
+    ) -> Result<Vec<DecisionSummary>, ApiError> {
+        let registry = self.context.router.registry();
+        let summaries = hits.into_iter().map(|hit| summarize(&registry, caller, hit, source));
+        let summaries = summaries.collect::<Result<Vec<_>, _>>()?;
+        let mut summaries = masked_for(&self.context, &registry, caller, summaries, source).await?;
+        // A key can be personal in an earlier ruleset only. A match must not reveal it either.
+        if let Some(entity) =
+            self.filter.entity.as_ref().filter(|_| !caller.privileges().has(Permission::Personal))
+        {
+            summaries.retain(|DecisionSummary { decision, .. }| {
+                registry.policies().get(&decision.pack, &decision.policy).is_some_and(|policy| {
+                    let shown = |index: usize| decision.about.get(&policy.sources.entities[index].name);
+                    entity.keys(policy).iter().any(|(at, key)| shown(*at) == Some(&explanation::json_of(key)))
+                })
+            });
+        }
+        Ok(summaries)
+    }
+}
+
+fn summarize(
+    registry: &Registry,
+    caller: &Caller,
+    hit: Hit,
+    source: &str,
+) -> Result<DecisionSummary, ApiError> {
+    let decision =
+        StoredDecision::read(&hit.decision).map_err(|error| ApiError::internal(error.to_string()))?;
+    let policy = registry.policies().get(&decision.pack, &decision.policy);
+    let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
+    let mut summary = explanation::summary(&hit.position.id, &decision, policy);
+    match hit.event_id {
+        Some(id) => (summary.decision.id, summary.what) = (id, hit.description),
+        None => summary.grounds = policy.and_then(|it| explanation::effective_reasons_for(it, &decision)),
+    }
+    (summary.label, summary.is_fraud) = (hit.label, hit.is_fraud);
+    if summary.label.is_some() && policy.is_none_or(|it| is_personal(registry, it, it.event.label)) {
+        match caller.privileges().has(Permission::Personal) {
+            true => caller.audit_personal_read(source),
+            false => (summary.label, summary.is_fraud) = (Some(STARS.to_string()), None),
+        }
+    }
+    Ok(summary)
+}

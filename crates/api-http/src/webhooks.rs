@@ -1,0 +1,392 @@
+//! Handlers for `/api/v1/webhooks`. Only the response that generates a signing secret contains it.
+
+use crate::{
+    HttpContext,
+    arguments::{Json, JsonBody, QueryParams},
+    budget,
+    error::ApiError,
+};
+use axum::{
+    extract::{Extension, Path, State},
+    http::{HeaderName, StatusCode, header},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::sync::Arc;
+use tollgate_casework::webhooks::{
+    WebhookSave, WebhookStatus,
+    payload::EventType,
+    queue::{DeliveryState, WebhookQueue},
+};
+use tollgate_node::{calls::system, security::Caller};
+use tollgate_rules::model::iso;
+use tollgate_services::webhooks::{new_secret, parse_url, send_test};
+use tollgate_sys::clock;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::{router::OpenApiRouter, routes};
+
+type AppState = State<Arc<HttpContext>>;
+type SecretResponse = ([(HeaderName, &'static str); 1], Json<WebhookWithSecret>);
+
+const PAGE_MAX: u32 = 100;
+const OVERLAP_HOURS_MAX: u32 = 168;
+
+pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
+    OpenApiRouter::new()
+        .routes(routes!(list, create))
+        .routes(routes!(show, update, delete))
+        .routes(routes!(rotate_secret))
+        .routes(routes!(test_delivery))
+        .routes(routes!(messages))
+        .routes(routes!(retry))
+}
+
+/// `failing` if any message is retrying or has failed.
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "lowercase")]
+enum WebhookState {
+    Active,
+    Failing,
+    Disabled,
+}
+
+/// A webhook without its secret.
+#[derive(Serialize, ToSchema)]
+struct WebhookInfo {
+    name: String,
+    url: String,
+    events: Vec<EventType>,
+    enabled: bool,
+    status: WebhookState,
+    disabled_reason: Option<String>,
+    #[schema(format = DateTime)]
+    created_at: String,
+    /// The time until which messages are also signed with the previous secret.
+    #[schema(format = DateTime)]
+    previous_secret_expires_at: Option<String>,
+    /// The number of messages that the endpoint has accepted.
+    delivered: u64,
+    /// The number of messages that have not been attempted yet.
+    pending: u64,
+    /// The number of messages that wait for another attempt.
+    retrying: u64,
+    /// The number of messages whose automatic retries have ended.
+    failed: u64,
+    /// The number of messages that expired before they were delivered.
+    dropped: u64,
+    #[schema(format = DateTime)]
+    last_success_at: Option<String>,
+    #[schema(format = DateTime)]
+    last_failure_at: Option<String>,
+    last_error: Option<String>,
+}
+
+impl From<WebhookStatus> for WebhookInfo {
+    fn from(WebhookStatus { webhook, pending, retrying, failed }: WebhookStatus) -> WebhookInfo {
+        let has_previous_secret = webhook.secrets(clock::wall_us()).count() > 1;
+        WebhookInfo {
+            name: webhook.name,
+            url: webhook.url,
+            events: webhook.events,
+            enabled: webhook.disabled_reason.is_none(),
+            status: match webhook.disabled_reason {
+                Some(_) => WebhookState::Disabled,
+                None if retrying + failed > 0 => WebhookState::Failing,
+                None => WebhookState::Active,
+            },
+            disabled_reason: webhook.disabled_reason,
+            created_at: iso(webhook.created_us),
+            previous_secret_expires_at: has_previous_secret.then(|| iso(webhook.previous_until_us)),
+            delivered: webhook.delivered,
+            pending,
+            retrying,
+            failed,
+            dropped: webhook.dropped,
+            last_success_at: webhook.last_success_us.map(iso),
+            last_failure_at: webhook.last_failure_us.map(iso),
+            last_error: webhook.last_error,
+        }
+    }
+}
+
+#[derive(Serialize, ToSchema)]
+struct WebhookWithSecret {
+    #[serde(flatten)]
+    info: WebhookInfo,
+    /// The signing secret. It cannot be retrieved later.
+    secret: String,
+}
+
+fn with_secret(status: WebhookStatus) -> SecretResponse {
+    let body = WebhookWithSecret { secret: status.webhook.secret.clone(), info: status.into() };
+    ([(header::CACHE_CONTROL, "no-store")], Json(body))
+}
+
+fn unknown(name: &str) -> ApiError {
+    ApiError::not_found(format!("webhook {name:.64} does not exist"))
+}
+
+async fn find(context: &HttpContext, name: &str) -> Result<WebhookStatus, ApiError> {
+    context.webhooks.list().await?.into_iter().find(|it| it.webhook.name == name).ok_or_else(|| unknown(name))
+}
+
+/// Validates, audits and applies a change.
+async fn save(
+    context: &HttpContext,
+    caller: &Caller,
+    verb: &str,
+    mut call: WebhookSave,
+) -> Result<WebhookStatus, ApiError> {
+    let mut subject = format!("webhook {:.64}: {verb}", call.name);
+    if let Some(url) = &call.url {
+        // The path and the query can contain a token.
+        let url = parse_url(url).map_err(|reason| ApiError::parameter("url", reason))?;
+        subject += &format!(", destination {}", url.authority());
+    }
+    if let Some(events) = &mut call.events {
+        *events = EventType::ALL.into_iter().filter(|event| events.contains(event)).collect();
+        if events.is_empty() {
+            return Err(ApiError::parameter("events", "events must have review.closed or finding.created"));
+        }
+        subject += &format!(", events {}", json!(events));
+    }
+    subject += call.enabled.map_or("", |enabled| if enabled { ", enabled" } else { ", disabled" });
+    let missing = unknown(&call.name);
+    caller.begin_change(subject).around(async { context.webhooks.save(call).await?.ok_or(missing) }).await
+}
+
+#[derive(Serialize, ToSchema)]
+struct WebhookPage {
+    /// All webhooks, ordered by name.
+    webhooks: Vec<WebhookInfo>,
+}
+
+/// List webhooks and their delivery status
+#[utoipa::path(get, path = "/api/v1/webhooks", operation_id = "list_webhooks", tag = "webhooks",
+    responses((status = 200, description = "The webhooks, without their secrets", body = WebhookPage)))]
+async fn list(State(context): AppState) -> Result<Json<WebhookPage>, ApiError> {
+    Ok(Json(WebhookPage { webhooks: context.webhooks.list().await?.into_iter().map(Into::into).collect() }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct NewWebhook {
+    /// Up to 64 ASCII letters, digits, `-` and `_`.
+    name: String,
+    /// The `https` or `http` URL of your endpoint.
+    url: String,
+    /// The event types to send. The default is all.
+    events: Option<Vec<EventType>>,
+}
+
+/// Create a webhook
+///
+/// It receives the events that occur from now on.
+#[utoipa::path(post, path = "/api/v1/webhooks", operation_id = "create_webhook", tag = "webhooks",
+    request_body = NewWebhook,
+    responses((status = 200, description = "The webhook, with its secret", body = WebhookWithSecret)))]
+async fn create(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    JsonBody(NewWebhook { name, url, events }): JsonBody<NewWebhook>,
+) -> Result<SecretResponse, ApiError> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+    if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
+        return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
+    }
+    // A leader of the previous release would not publish anything.
+    context.require_upgrade_complete("create a webhook")?;
+    let (events, secret) = (events.or(Some(EventType::ALL.into())), Some(new_secret()));
+    let call = WebhookSave { name, is_new: true, url: Some(url), events, secret, ..WebhookSave::default() };
+    Ok(with_secret(save(&context, &caller, "created", call).await?))
+}
+
+/// Get a webhook and its delivery status
+#[utoipa::path(get, path = "/api/v1/webhooks/{name}", operation_id = "get_webhook", tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook")),
+    responses((status = 200, description = "The webhook, without its secret", body = WebhookInfo)))]
+async fn show(State(context): AppState, Path(name): Path<String>) -> Result<Json<WebhookInfo>, ApiError> {
+    Ok(Json(find(&context, &name).await?.into()))
+}
+
+/// The settings to change. Omitted ones keep their values.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct WebhookChanges {
+    url: Option<String>,
+    events: Option<Vec<EventType>>,
+    /// While a webhook is disabled, its messages wait.
+    enabled: Option<bool>,
+}
+
+/// Update a webhook
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}", operation_id = "update_webhook", tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook")),
+    request_body = WebhookChanges,
+    responses((status = 200, description = "The updated webhook", body = WebhookInfo)))]
+async fn update(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(WebhookChanges { url, events, enabled }): JsonBody<WebhookChanges>,
+) -> Result<Json<WebhookInfo>, ApiError> {
+    let call = WebhookSave { name, url, events, enabled, ..WebhookSave::default() };
+    Ok(Json(save(&context, &caller, "updated", call).await?.into()))
+}
+
+#[derive(Serialize, ToSchema)]
+struct DeletedWebhook {
+    name: String,
+    deleted: bool,
+}
+
+/// Delete a webhook and its undelivered messages
+#[utoipa::path(delete, path = "/api/v1/webhooks/{name}", operation_id = "delete_webhook", tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook")),
+    responses((status = 200, description = "The webhook was deleted", body = DeletedWebhook)))]
+async fn delete(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<DeletedWebhook>, ApiError> {
+    let delete = async { context.webhooks.delete(&name).await?.then_some(()).ok_or_else(|| unknown(&name)) };
+    caller.begin_change(format!("webhook {name:.64}: deleted")).around(delete).await?;
+    Ok(Json(DeletedWebhook { name, deleted: true }))
+}
+
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct SecretRotation {
+    /// How long messages are also signed with the previous secret, from 0 to 168. The default is 24.
+    overlap_hours: Option<u32>,
+}
+
+/// Replace the signing secret of a webhook
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/rotate-secret", operation_id = "rotate_webhook_secret",
+    tag = "webhooks", request_body = SecretRotation,
+    params(("name" = String, Path, description = "The name of the webhook")),
+    responses((status = 200, description = "The webhook, with its new secret", body = WebhookWithSecret)))]
+async fn rotate_secret(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    JsonBody(request): JsonBody<SecretRotation>,
+) -> Result<SecretResponse, ApiError> {
+    let hours = request.overlap_hours.unwrap_or(24);
+    if hours > OVERLAP_HOURS_MAX {
+        let reason = format!("overlap_hours must be between 0 and {OVERLAP_HOURS_MAX}");
+        return Err(ApiError::parameter("overlap_hours", reason));
+    }
+    let overlap_us = i64::from(hours) * 3_600_000_000;
+    let call = WebhookSave { name, secret: Some(new_secret()), overlap_us, ..WebhookSave::default() };
+    Ok(with_secret(save(&context, &caller, "secret rotated", call).await?))
+}
+
+#[derive(Serialize, ToSchema)]
+struct WebhookTestResult {
+    delivered: bool,
+    /// The endpoint's HTTP status, or null if it did not respond.
+    response_status: Option<u16>,
+    /// The reason why the message was not delivered.
+    failure: Option<String>,
+}
+
+/// Send a test message to a webhook
+///
+/// The message has the type `webhook.test`. It is not retried, and does not affect the webhook's status.
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/test", operation_id = "test_webhook", tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook")),
+    responses((status = 200, description = "The result of the attempt", body = WebhookTestResult)))]
+async fn test_delivery(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<WebhookTestResult>, ApiError> {
+    let webhook = find(&context, &name).await?.webhook;
+    // Loading the CA certificates must not delay decisions.
+    budget::offload_handler().await;
+    let record = caller.begin_change(format!("webhook {name}: test message"));
+    let (response_status, failure) = match record.around(send_test(&webhook)).await {
+        Ok(status) => (Some(status), None),
+        Err(error) => (error.status, Some(error.message)),
+    };
+    Ok(Json(WebhookTestResult { delivered: failure.is_none(), response_status, failure }))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct MessageFilter {
+    /// Returns only the messages in this state.
+    #[param(inline)]
+    state: Option<DeliveryState>,
+    /// The number of messages to skip.
+    offset: Option<u32>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct UndeliveredMessage {
+    /// The value of the `webhook-id` header.
+    id: String,
+    state: DeliveryState,
+    attempts: i32,
+    /// Null if automatic retries have ended.
+    #[schema(format = DateTime)]
+    next_attempt_at: Option<String>,
+    last_error: String,
+    #[schema(value_type = Object)]
+    payload: Value,
+}
+
+#[derive(Serialize, ToSchema)]
+struct UndeliveredPage {
+    /// Up to 100 messages: those that are retrying in the order of their next attempt, then the failed ones.
+    messages: Vec<UndeliveredMessage>,
+    has_more: bool,
+}
+
+/// List the retrying and failed messages of a webhook
+#[utoipa::path(get, path = "/api/v1/webhooks/{name}/messages", operation_id = "list_webhook_messages",
+    tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook"), MessageFilter),
+    responses((status = 200, description = "A page of messages", body = UndeliveredPage)))]
+async fn messages(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+    QueryParams(filter): QueryParams<MessageFilter>,
+) -> Result<Json<UndeliveredPage>, ApiError> {
+    find(&context, &name).await?;
+    caller.audit_personal_read(format_args!("messages of webhook {name}"));
+    let states = filter.state.map_or(DeliveryState::ALL.into(), |state| vec![state]);
+    let call = WebhookQueue { name, states, offset: filter.offset.unwrap_or(0), limit: PAGE_MAX + 1 };
+    let found = system::call_on_executor(&context.router, None, call).await?;
+    let has_more = found.len() > PAGE_MAX as usize;
+    let messages = found.into_iter().take(PAGE_MAX as usize).map(|it| UndeliveredMessage {
+        id: it.id,
+        state: it.state,
+        attempts: it.attempts,
+        next_attempt_at: (it.state == DeliveryState::Retrying).then(|| iso(it.due_us)),
+        last_error: it.error,
+        payload: serde_json::from_str(&it.body).unwrap_or_default(),
+    });
+    Ok(Json(UndeliveredPage { messages: messages.collect(), has_more }))
+}
+
+/// Retry all retrying and failed messages of a webhook now
+#[utoipa::path(post, path = "/api/v1/webhooks/{name}/retry", operation_id = "retry_webhook_messages",
+    tag = "webhooks",
+    params(("name" = String, Path, description = "The name of the webhook")),
+    responses((status = 200, description = "The webhook, as it was before the retries", body = WebhookInfo)))]
+async fn retry(
+    State(context): AppState,
+    Extension(caller): Extension<Caller>,
+    Path(name): Path<String>,
+) -> Result<Json<WebhookInfo>, ApiError> {
+    let status = find(&context, &name).await?;
+    if status.webhook.disabled_reason.is_some() {
+        let message = format!("webhook {name} is disabled; enable it first");
+        return Err(ApiError::new(StatusCode::CONFLICT, "aborted", message));
+    }
+    caller.begin_change(format!("webhook {name}: retry")).around(context.webhooks.retry(&name)).await?;
+    Ok(Json(status.into()))
+}

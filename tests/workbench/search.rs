@@ -1,0 +1,235 @@
+//! Decision search, totals and CSV exports over HTTP.
+
+use crate::support::{
+    Server, Settings,
+    cluster::Cluster,
+    line::{self, MORNING_MS},
+    programs,
+    security::{add_user_with, administer, audit_log, secured, user},
+    wait,
+};
+use serde_json::{Value as Json, json};
+use std::collections::BTreeSet;
+use tollgate_rules::model::iso;
+
+const SCHEMA: &str = "
+    CREATE TABLE orders (email VARCHAR(40) NOT NULL PERSONAL, at TIMESTAMP NOT NULL, id VARCHAR(20) NOT NULL,
+        amount DECIMAL PERSONAL, currency VARCHAR(3), shop VARCHAR(20), label VARCHAR(16) PERSONAL)
+        USING TTL 9 DAYS ON COLUMN at;
+    PARTITION TABLE orders ON COLUMN email;
+    CREATE INDEX orders_of_buyer ON orders (email, at);";
+
+const POLICY: &str = "
+    policy = 'orders'
+    procedure = 'Order'
+    entities = { buyer = 'email', seller = 'shop' }
+    http.path = '/api/v1/orders'
+    otherwise.action = 'ALLOW'
+    rule = [{ name = 'large', when = 'amount > 5', action = 'DENY' }]
+    [event]
+    table = 'orders'
+    time = 'at'
+    id = 'id'
+    label = 'label'
+    money = 'amount'
+    currency_column = 'currency'";
+
+fn get(server: &Server, path: &str) -> Json {
+    administer(server, "GET", &format!("/api/v1/decisions{path}"), &json!({}))
+}
+
+fn post(server: &Server, path: &str, body: Json) -> Json {
+    administer(server, "POST", &format!("/api/v1/{path}"), &body)
+}
+
+fn label(server: &Server, id: &str, label: &str) {
+    post(server, "procedures/Order.label", json!({ "parameters": [id, label] }));
+}
+
+fn order(server: &Server, id: &str, amount: f64, currency: &str, shop: Option<&str>) {
+    let email = format!("{id}@secret.example");
+    post(
+        server,
+        "orders",
+        json!({ "id": id, "email": email, "amount": amount, "currency": currency, "shop": shop }),
+    );
+}
+
+fn fill(server: &Server) {
+    let files = |policy: &str| json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
+    post(server, "packs/shop", files(POLICY));
+    order(server, "a", 0.1, "USD", Some("=1+1,\"x\""));
+    order(server, "b", 7.5, "EUR", None);
+    post(server, "packs/shop/shadow", files(&POLICY.replace("> 5", "> 9")));
+    order(server, "c", 0.2, "USD", Some("s"));
+    order(server, "d", 8.25, "EUR", Some("s"));
+    label(server, "b", "fraud");
+}
+
+/// Follows the cursors of a search, and returns one field of each match.
+fn search(server: &Server, query: &str, field: &str) -> Vec<String> {
+    let (mut found, mut cursor) = (Vec::new(), String::new());
+    loop {
+        let page = get(server, &format!("?{query}{cursor}"));
+        found.extend(
+            page["decisions"].as_array().unwrap().iter().map(|it| it[field].as_str().unwrap().to_string()),
+        );
+        assert_eq!(page["complete"], page["next_cursor"].is_null());
+        let Some(next) = page["next_cursor"].as_str() else { return found };
+        cursor = format!("&cursor={next}");
+    }
+}
+
+/// Returns the rows of a complete totals response, without their times.
+fn totals(server: &Server, query: &str) -> Json {
+    let mut report = get(server, &format!("/totals?{query}"));
+    assert_eq!(report["complete"], true, "{report}");
+    report["rows"]
+        .as_array_mut()
+        .unwrap()
+        .iter_mut()
+        .for_each(|row| _ = row.as_object_mut().unwrap().remove("start"));
+    report["rows"].take()
+}
+
+fn export(server: &Server, name: &str, query: &str) -> Vec<csv::StringRecord> {
+    let reply = server.request(&user(name), "GET", &format!("/api/v1/decisions/export?{query}"), "").unwrap();
+    assert_eq!(reply.status, 200, "{}", reply.body);
+    csv::Reader::from_reader(reply.body.as_bytes()).records().map(Result::unwrap).collect()
+}
+
+#[test]
+fn filters_apply_to_pages_totals_and_exports() {
+    let server = Server::with(&secured());
+    fill(&server);
+    let times = search(&server, "limit=9", "at");
+    for (query, expected) in [
+        ("policy=shop.orders", "dcba"),
+        ("pack=other", ""),
+        (&format!("from={}&to={}", times[2], times[0]), "cb"),
+        ("rule=large&label=:none", "d"),
+        ("label=FRAUD", "b"),
+        ("entity=s&outcome=accept", "c"),
+        ("entity=s&entity_type=buyer", ""),
+        ("about=a@secret.example", "a"),
+        ("min_score=0", ""),
+    ] {
+        assert_eq!(search(&server, &format!("{query}&limit=1"), "event").concat(), expected, "{query}");
+        assert_eq!(String::from_iter(export(&server, "admin", query).iter().map(|row| &row[1])), expected);
+        if !query.starts_with("from") {
+            assert_eq!(
+                totals(&server, query)[0]["count"].as_u64().unwrap_or(0),
+                expected.len() as u64,
+                "{query}"
+            );
+        }
+    }
+    let amount = |currency, amount, fraud: Json| {
+        json!({ "pack": "shop", "policy": "orders", "currency": currency, "amount": amount,
+                "labeled": fraud, "fraud": fraud })
+    };
+    let expected = json!([{
+        "count": 4, "labeled": 1, "fraud": 1, "missing_any": 1, "missing": { "shop": 1 }, "shadowed": 2,
+        "shadow_changed": 1, "amounts": [amount("EUR", 15.75, json!(7.5)), amount("USD", 0.3, json!(0))],
+    }]);
+    assert_eq!(totals(&server, ""), expected);
+    let expected = json!([{
+        "rule": "large", "action": "DENY", "outcome": "reject", "count": 2, "labeled": 1, "fraud": 1,
+        "amounts": [amount("EUR", 15.75, json!(7.5))],
+    }]);
+    assert_eq!(totals(&server, "group_by=rule,action"), expected);
+    assert_eq!(get(&server, "/totals?from=2001-01-01")["complete"], false);
+    let rows = export(&server, "admin", "pack=shop");
+    assert_eq!(
+        [&rows[2][10], &rows[2][11], &rows[2][12], &rows[3][17]],
+        ["7.5", "EUR", "fraud", "'=1+1,\"x\""]
+    );
+    for query in
+        "?cursor=1 ?from=x ?from=2031-01-01&to=2030-01-01 ?min_score=101 ?label=:x ?entity_type=buyer \
+        /totals?interval=90s /totals?interval=1m&from=2020-01-01 /totals?group_by=x /export?limit=1"
+            .split(' ')
+    {
+        let reply = server.request(&user("admin"), "GET", &format!("/api/v1/decisions{query}"), "").unwrap();
+        assert!(
+            reply.status == 400 && reply.body.contains(query.split(['?', '=']).nth(1).unwrap()),
+            "{}",
+            reply.body
+        );
+    }
+}
+
+#[test]
+fn personal_values_cannot_be_read_searched_or_summed() {
+    let server = Server::with(&secured());
+    fill(&server);
+    add_user_with(&server, "clerk", &["DECISIONS"]);
+    add_user_with(&server, "outsider", &["MONITOR"]);
+    let send = |name, path: &str| {
+        server.request(&user(name), "GET", &format!("/api/v1/decisions{path}"), "").unwrap()
+    };
+    for path in ["", "/totals", "/export"] {
+        assert_eq!(
+            [send("outsider", path).status, send("clerk", &format!("{path}?label=:any")).status],
+            [403; 2]
+        );
+    }
+    let page = send("clerk", "?rule=large").json()["decisions"][1].take();
+    assert_eq!(json!([page["amount"], page["label"], page["is_fraud"]]), json!(["****", "****", null]));
+    let row = &export(&server, "clerk", "pack=shop")[2];
+    assert!([&row[10], &row[12]] == ["****"; 2] && !row.as_slice().contains("secret"), "{row:?}");
+    let row = send("clerk", "/totals").json()["rows"][0].take();
+    assert_eq!(json!([row["count"], row["amounts"], row["fraud"]]), json!([4, [], null]));
+    for (path, rows) in [("", "decisions"), ("/totals", "rows")] {
+        let reply = send("clerk", &format!("{path}?entity=a@secret.example")).json();
+        assert!(reply[rows] == json!([]) && reply["warnings"].to_string().contains("PERSONAL"), "{reply}");
+    }
+    assert_eq!(export(&server, "clerk", "entity=s&entity_type=seller").len(), 2);
+    wait::until(|| format!("{:?}", audit_log(&server)).contains("an export of decisions").then_some(()))
+        .expect("the audit record");
+}
+
+#[test]
+fn taps_with_equal_times_are_paged_and_exported() {
+    let server = Server::with(&Settings::default());
+    line::load(&server);
+    let time_us = |number: i64| (MORNING_MS + number / 100) * 1000;
+    let rows =
+        Vec::from_iter((0..900).map(|n| format!("({}, {}, {}, 1, 250, 1)", n % 40, time_us(n), 1 + n % 3)));
+    post(&server, "sql", json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }));
+    let range = format!("from={}&to={}", iso(time_us(100)), iso(time_us(700)));
+    let ids = search(&server, &format!("{range}&limit=37"), "id");
+    assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);
+    assert_eq!(Vec::from_iter(export(&server, "admin", &range).iter().map(|row| &row[0])), ids);
+    assert_eq!(search(&server, &format!("{range}&entity=7&limit=2"), "id").len(), 15);
+    assert_eq!(totals(&server, &format!("{range}&policy=entry_fraud"))[0]["count"], 900);
+}
+
+#[test]
+fn totals_survive_failover_repartitioning_and_the_expiry_of_decisions() {
+    let mut cluster = Cluster::start(&Settings::default());
+    let follower = (cluster.leader() + 1) % 3;
+    fill(&cluster.nodes[follower]);
+    let state =
+        |node: &Server| (totals(node, "group_by=action"), export(node, "admin", "rule=large&label=:any"));
+    let before = state(&cluster.nodes[follower]);
+    cluster.fail_over();
+    let leader = cluster.leader();
+    let node = &cluster.nodes[leader];
+    assert_eq!(state(node), before);
+
+    label(node, "d", "genuine");
+    order(node, "e", 1.0, "USD", None);
+    let before = state(node);
+    assert_eq!(json!([before.0[0]["count"], before.0[1]["labeled"], before.1.len()]), json!([3, 2, 2]));
+    programs::run(&mut node.command(&["backup", "copy", "--url", &format!("http://{}", node.http)]));
+    let mut restored = Server::prepare(&Settings { partitions: 3, ..Settings::default() });
+    let mut restore = restored.command(&["restore", "--data-dir", "data", "--partitions", "3"]);
+    programs::run(restore.arg(node.data_directory().with_file_name("copy")));
+    restored.restart();
+    assert_eq!(state(&restored), before);
+
+    post(&restored, "sql", json!({ "sql": "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at" }));
+    wait::until(|| search(&restored, "limit=9", "id").is_empty().then_some(()))
+        .expect("the decisions to expire");
+    assert_eq!(state(&restored), (before.0, Vec::new()));
+}
