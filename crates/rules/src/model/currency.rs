@@ -32,16 +32,21 @@ const ISO_4217: &str = "\
     VED926 VES928 VND704 VUV548 WST882 XAF950 XAG961 XAU959 XBA955 XBB956 XBC957 XBD958 XCD951 XCG532 \
     XDR960 XOF952 XPD964 XPF953 XPT962 XSU994 XTS963 XUA965 XXX999 YER886 ZAR710 ZMW967 ZWG924 ZWL932";
 
+/// The other codes that events can have. The set is fixed, because totals are stored for each currency.
+const UNOFFICIAL: [&str; 10] = ["BTC", "CNH", "DAI", "ETH", "EURC", "LTC", "SOL", "USDC", "USDT", "XRP"];
+
 /// Returns whether `text` has the form of an alphabetic code. It need not be in ISO 4217, like `USDT`.
 pub(crate) fn is_currency_code(text: &str) -> bool {
     (3..=4).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
-/// Returns the uppercase alphabetic code for the value of a currency column, or `XXX` if it is not a code.
+/// Returns the uppercase alphabetic code for the value of a currency column, or `XXX` if it is unknown.
 pub fn currency_code(value: &Value) -> Cow<'static, str> {
     let number = match value {
         Value::Varchar(text) if is_currency_code(text.trim()) => {
-            return text.trim().to_ascii_uppercase().into();
+            let official = (0..ISO_4217.len()).step_by("USD840 ".len()).map(|at| &ISO_4217[at..at + 3]);
+            let (text, mut codes) = (text.trim(), official.chain(UNOFFICIAL));
+            return codes.find(|code| code.eq_ignore_ascii_case(text)).unwrap_or(UNKNOWN).into();
         }
         Value::Varchar(text) => text.trim().parse::<i64>().ok(),
         other => other.as_integer(),
@@ -76,10 +81,13 @@ mod tests {
     #[test]
     fn currency_codes_are_normalized() {
         let codes = [(" eur", "EUR"), ("978", "EUR"), ("036", "AUD"), ("usdt", "USDT"), ("001", "XXX")];
-        for (text, code) in codes.into_iter().chain(["", "€", "dollars", "-36"].map(|text| (text, "XXX"))) {
+        for (text, code) in
+            codes.into_iter().chain(["", "€", "dollars", "QQQ", "-36"].map(|text| (text, "XXX")))
+        {
             assert_eq!(currency_code(&Value::from(text)), code, "{text}");
         }
         assert_eq!(currency_code(&Value::SmallInt(36)), "AUD");
+        assert_eq!(currency_code(&Value::from("zwl")), "ZWL");
         assert_eq!(currency_code(&Value::Null), "XXX");
     }
 }
