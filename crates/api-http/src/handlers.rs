@@ -18,7 +18,7 @@ use hyper::service::Service;
 use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
 use tollgate_node::{ports::client::ClientIdentity, security::Caller};
-use tollgate_rules::model::is_server_path;
+use tollgate_rules::model::{is_newly_reserved, is_server_path};
 use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 
 /// The dispatcher for requests that this node executes.
@@ -39,7 +39,11 @@ impl Handlers {
             (access::challenge(request.headers()), schemas::is_registry_path(request.uri().path()));
         let tracer = self.context.tracer.as_deref();
         let span = tracer.and_then(|tracer| spans::begin(&self.context, tracer, &request));
-        let result = match is_server_path(request.uri().path()) {
+        let path = request.uri().path();
+        let is_older_policy = is_newly_reserved(path)
+            && request.method() == "POST"
+            && self.context.router.registry().find_path(path).is_some();
+        let result = match is_server_path(path) && !is_older_policy {
             true => Box::pin(self.route(request, identity)).await,
             false => Box::pin(self.decide(request, identity)).await,
         };

@@ -20,7 +20,7 @@ use axum::{
 };
 use std::net::IpAddr;
 use tollgate_config::Config;
-use tollgate_rules::model::is_server_path;
+use tollgate_rules::model::{is_newly_reserved, is_server_path};
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
@@ -166,7 +166,7 @@ fn check_content_type(request: &Parts) -> Result<(), ApiError> {
         let kind = kind.to_ascii_lowercase();
         // HTML forms cannot send these content types either.
         let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
-        (is_message && !is_server_path(path))
+        (is_message && (!is_server_path(path) || is_newly_reserved(path)))
             || kind == "application/json"
             || (kind.starts_with("application/") && kind.ends_with("+json"))
     };
