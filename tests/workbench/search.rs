@@ -141,8 +141,8 @@ fn filters_apply_to_pages_totals_and_exports() {
     assert_eq!(get(&server, "/totals?from=2001-01-01")["complete"], false);
     let rows = export(&server, "admin", "pack=shop");
     assert_eq!(
-        [&rows[2][10], &rows[2][11], &rows[2][12], &rows[3][17]],
-        ["7.5", "EUR", "fraud", "'=1+1,\"x\""]
+        [&rows[2][10], &rows[2][11], &rows[2][12], &rows[2][13], &rows[3][18]],
+        ["7.5", "EUR", "false", "fraud", "'=1+1,\"x\""]
     );
     for query in
         "?cursor=1 ?from=x ?from=2031-01-01&to=2030-01-01 ?min_score=101 ?label=:x ?entity_type=buyer \
@@ -176,7 +176,7 @@ fn personal_values_cannot_be_read_searched_or_summed() {
     let page = send("clerk", "?rule=large").json()["decisions"][1].take();
     assert_eq!(json!([page["amount"], page["label"], page["is_fraud"]]), json!(["****", "****", null]));
     let row = &export(&server, "clerk", "pack=shop")[2];
-    assert!([&row[10], &row[12]] == ["****"; 2] && !row.as_slice().contains("secret"), "{row:?}");
+    assert!([&row[10], &row[13]] == ["****"; 2] && !row.as_slice().contains("secret"), "{row:?}");
     let row = send("clerk", "/totals").json()["rows"][0].take();
     assert_eq!(json!([row["count"], row["amounts"], row["fraud"]]), json!([4, [], null]));
     for (path, rows) in [("", "decisions"), ("/totals", "rows")] {

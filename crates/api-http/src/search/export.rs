@@ -15,7 +15,7 @@ use bytes::Bytes;
 use hyper::body::Frame;
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
@@ -27,7 +27,7 @@ use tollgate_sys::offload;
 const PAGE_ROWS: usize = 500;
 const AUDIT_SOURCE: &str = "an export of decisions";
 const COLUMNS: &str = "id,event_id,decided_at,event_at,pack,policy,ruleset,action,outcome,score,amount,\
-                       currency,label,rules,reasons,imported";
+                       currency,minor_units,label,rules,reasons,imported";
 
 /// Export decisions as CSV
 #[utoipa::path(
@@ -60,8 +60,13 @@ pub(super) async fn export(
     let entities = selected(&registry, &filter).flat_map(|policy| &policy.sources.entities);
     let entities = BTreeSet::from_iter(entities.map(|entity| entity.name.clone()));
     let head = entities.iter().fold(COLUMNS.to_string(), |head, name| head + ",entity." + name) + "\r\n";
+    let minor_units = selected(&registry, &filter)
+        .map(|policy| ((policy.id.pack.clone(), policy.id.name.clone()), policy.event.has_minor_units))
+        .collect();
     // An error in the first page can still determine the status.
-    let first = Export { search: Search::new(context, filter, None), caller, entities }.next(head).await?;
+    let first = Export { search: Search::new(context, filter, None), caller, entities, minor_units }
+        .next(head)
+        .await?;
     let headers = [
         (header::CONTENT_TYPE, "text/csv; charset=utf-8"),
         (header::CONTENT_DISPOSITION, "attachment; filename=\"decisions.csv\""),
@@ -74,6 +79,8 @@ struct Export {
     caller: Caller,
     /// The entities that have a column.
     entities: BTreeSet<String>,
+    /// Whether amounts are in minor units, by pack and policy.
+    minor_units: BTreeMap<(String, String), bool>,
 }
 
 /// A part of the file, and the export if it continues.
@@ -104,6 +111,7 @@ impl Export {
             decision.score,
             summary.amount,
             summary.currency,
+            self.minor_units.get(&(decision.pack.clone(), decision.policy.clone())),
             summary.label,
             summary.rules.join("; "),
             summary.grounds.as_ref().unwrap_or(&decision.reasons).join("; "),
