@@ -257,7 +257,7 @@ async fn delete(
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SecretRotation {
-    /// How long messages are also signed with the previous secret, from 0 to 168. The default is 24.
+    /// Hours for which the previous secret also signs messages, from 0 to 168. The default is 24.
     overlap_hours: Option<u32>,
 }
 

@@ -76,7 +76,7 @@ system_call! {
         events: Option<Vec<EventType>>,
         enabled: Option<bool>,
         secret: Option<String>,
-        /// How long the secret that `secret` replaces remains in use.
+        /// The time for which the replaced secret remains in use.
         overlap_us: i64,
     }
 }

@@ -180,19 +180,22 @@ pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<B
     }));
     let capacity = QUEUE_MAX.saturating_sub(retrying().count()).min(limit - messages.len());
     let length_max = messages.len() + capacity;
+    let mut unread = Vec::new();
     for &event in &webhook.events {
-        let table = event.table(stores[0]);
-        let mut unread = Vec::from_iter(
-            stores.iter().map(|it| it.stream_read(table, webhook.position(it, event), capacity).peekable()),
-        );
-        while messages.len() < length_max
-            && let Some((_, partition)) =
-                unread.iter_mut().zip(0u16..).filter_map(|(rows, at)| Some((rows.peek()?.1, at))).min()
-            && let Some((offset, at_us, row)) = unread[usize::from(partition)].next()
-        {
-            let (id, body) = event.render(at_us, row);
-            messages.push(Outgoing { id, body, source: Some(Source { event, partition, offset }) });
+        for (store, partition) in stores.iter().zip(0u16..) {
+            let rows = store.stream_read(event.table(stores[0]), webhook.position(store, event), capacity);
+            unread.push((event, partition, rows.peekable()));
         }
+    }
+    // Merge the streams by time, so that a backlog of one event type cannot starve another.
+    while messages.len() < length_max
+        && let Some((_, oldest)) =
+            unread.iter_mut().enumerate().filter_map(|(at, (.., rows))| Some((rows.peek()?.1, at))).min()
+        && let (event, partition, ref mut rows) = unread[oldest]
+        && let Some((offset, at_us, row)) = rows.next()
+    {
+        let (id, body) = event.render(at_us, row);
+        messages.push(Outgoing { id, body, source: Some(Source { event, partition, offset }) });
     }
     let mut oldest = DeliveryState::ALL.iter().filter_map(|state| rows(stores[0], &call.name, *state).next());
     Ok(Some(Batch {
