@@ -24,7 +24,7 @@ use tollgate_procedures::{
 use tollgate_rules::{
     Policies, Policy,
     compile::reason_templates,
-    model::{DecisionId, EntityPath, ListUse, SystemTables, text_of},
+    model::{DecisionId, EntityPath, ListUse, SystemTables, clip, text_of},
     parse_id,
     runtime::{cases, decision_ids, lists, retention, stored_decision::DecisionHeader, system_tables::id_of},
 };
@@ -378,7 +378,7 @@ impl Search<'_, '_> {
         let (key, word, catalog) = (self.key.clone(), self.word.clone(), self.snapshot.catalog());
         let is_match = |body: &str| {
             let data = &serde_json::from_str::<serde_json::Value>(body).unwrap_or_default()["data"];
-            let is_subject = data["entity"] == entity && data["entity_key"] == key;
+            let is_subject = data["entity"] == entity && data["entity_key"] == clip(&key);
             // Another customer's decision can have the same ID.
             let id = data["decision_id"].as_str().and_then(parse_id).filter(|_| data["entity"] != entity);
             id.is_some_and(|id| ids.contains(&id))

@@ -233,8 +233,9 @@ pub(super) fn stored_name(policy: &str) -> &str {
 fn scaled(amount: Value) -> i128 {
     match amount {
         Value::Decimal(decimal) => decimal.0,
-        // Eight decimal places keep binary rounding errors out of the sums.
-        Value::Float(float) if float.is_finite() => ((float * 1e8).round() as i128).saturating_mul(10_000),
+        // Eight decimal places keep binary rounding errors out of the sums. An amount beyond the range of
+        // DECIMAL counts as zero, because it would saturate them.
+        Value::Float(float) if float.abs() < 1e26 => ((float * 1e8).round() as i128).saturating_mul(10_000),
         other => i128::from(other.as_integer().unwrap_or(0)) * AMOUNT_SCALE,
     }
 }

@@ -129,7 +129,9 @@ impl<'a> Entry<'a> {
         };
         let mut decision = StoredDecision::read(self.bytes)?;
         decision.adapt_to(event);
-        let (table, row) = (store.catalog().table(event.table), labels::event_row(event, store, &decision)?);
+        // A key that no longer fits its column has no row, and must not stall the indexer.
+        let row = labels::event_row(event, store, &decision).ok().flatten();
+        let table = store.catalog().table(event.table);
         self.label = row.and_then(|row| labels::label_in_row(table, row.as_ref(), column));
         Ok(LOOKUP_WORK)
     }
