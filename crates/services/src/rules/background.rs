@@ -216,8 +216,11 @@ async fn run_schedules(service: &Arc<RulesService>) {
             if done.get(&policy.id.full_name) == Some(&run) || service.router.is_refusing() {
                 continue;
             }
+            let registry = service.router.registry();
             match run_if_due(service, PolicyName::from(&*policy), period_us).await {
                 Ok(()) => _ = done.insert(policy.id.full_name.clone(), run),
+                // A deployment interrupted the run, which resumes at the next tick.
+                Err(_) if !Arc::ptr_eq(&registry, &service.router.registry()) => {}
                 Err(error) => {
                     tracing::warn!(
                         policy = policy.id.full_name,
