@@ -2,7 +2,7 @@
 // one of four outcomes. The outcome determines an action's hue, and each action gets its own shade.
 
 /** The number of `--OUTCOME-N` and `--series-N` colors in styles/base.css. */
-const SHADES = 5;
+const SHADES = 6;
 const SERIES_COLORS = 8;
 
 /** The known actions of each outcome, in order of shade. The most common name always has the first shade. */

@@ -85,7 +85,11 @@ impl<'a> Replay<'a> {
                 Step::Post(path, body) => drop(request(&self.client, "POST", path, &body)?),
             }
         }
-        let (files, base) = (self.files(&[LOWER_AMOUNT]), VERSIONS.len().to_string());
+        let (mut files, base) = (self.files(&[LOWER_AMOUNT]), VERSIONS.len().to_string());
+        if let Some(files) = files.as_object_mut() {
+            // The server stores tests separately, so they would count as a change.
+            files.retain(|name, _| !name.ends_with(".test.toml"));
+        }
         let draft = json!({ "files": files, "base": base, "author": ANALYSTS[2] });
         request(&self.client, "PUT", "packs/shop/drafts/default", &draft).map(drop)
     }
