@@ -9,17 +9,10 @@
 //! briefly. [`PlanBudget`] and [`Usage`] bound CPU and memory. A front end adds tables and functions through
 //! [`Extension`]. This crate performs no I/O and reads no clock.
 
-mod budget;
-pub mod cast;
-mod datum;
 mod dialect;
-mod error;
 mod execute;
 mod explain;
 mod expression;
-mod extension;
-mod functions;
-pub mod limits;
 mod optimize;
 pub mod plan;
 mod planner;
@@ -29,19 +22,12 @@ pub mod system_view;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod types;
 mod write;
 
-pub use budget::{PlanBudget, Usage};
-pub use cast::cast;
-pub use datum::{Datum, Interval};
-pub use error::{Constraint, ErrorKind, SqlError};
 pub use execute::{Environment, Partitions, SnapshotSource};
-pub use extension::{Extension, RowIterator, TableFunction};
-pub use functions::Function;
 pub use planner::{Conventions, Parameter, PlanContext, Plans, Statement, describe_view, plan};
 pub use query::{PartitionScope, Query, Row};
 pub use script::{Script, only_reads};
+pub use tollgate_scalar::*;
 pub use transaction::Transaction;
-pub use types::{Column, ResultSet, SqlType};
 pub use write::{ChangeSize, Verb, Write};

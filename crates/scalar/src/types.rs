@@ -87,7 +87,7 @@ impl SqlType {
     }
 
     /// Returns the type to which both types can be converted implicitly.
-    pub(crate) fn common(self, other: SqlType) -> Option<SqlType> {
+    pub fn common(self, other: SqlType) -> Option<SqlType> {
         let (low, high) = (self.min(other), self.max(other));
         match (low, high) {
             (SqlType::Array(low), SqlType::Array(high)) => Some(low.common(*high)?.array()),

@@ -60,7 +60,7 @@ pub fn cast(datum: Datum, to: SqlType) -> Result<Datum> {
 }
 
 /// Casts to a column type, and checks its length.
-pub(crate) fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
+pub fn cast_to_column(datum: &Datum, to: Type) -> Result<Datum> {
     Ok(Datum::from(&scalar::cast(&datum.to_value(), to)?))
 }
 
@@ -99,7 +99,7 @@ fn parse_array(text: &str) -> Result<Datum> {
 /// Applies an arithmetic operator to operands that the planner has type-checked. For numbers, the result is
 /// FLOAT if either operand is, otherwise DECIMAL if either is, otherwise BIGINT.
 #[inline]
-pub(crate) fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
+pub fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
     if let (Datum::Integer(left), Datum::Integer(right)) = (left, right) {
         return Ok(Datum::Integer(value::integer_arithmetic(op, *left, *right)?));
     }
@@ -145,7 +145,7 @@ fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<D
 
 /// Multiplies an interval by `factor`, converting fractional months at 30 days each. Returns `None` on
 /// overflow.
-pub(crate) fn scale(interval: Interval, factor: f64) -> Option<Interval> {
+pub fn scale(interval: Interval, factor: f64) -> Option<Interval> {
     if factor.fract() == 0.0 && factor.abs() < 1e18 {
         let months = i64::from(interval.months).checked_mul(factor as i64)?.try_into().ok()?;
         return Some(Interval { months, micros: interval.micros.checked_mul(factor as i64)? });

@@ -52,7 +52,7 @@ impl Interval {
 impl Datum {
     /// The maximum size of a small string or binary value. A small value is charged to the memory budget once
     /// per row that contains it, whereas a larger value is charged only once.
-    pub(crate) const SMALL_BYTES_MAX: usize = 256;
+    pub const SMALL_BYTES_MAX: usize = 256;
 
     pub fn text(text: impl AsRef<str>) -> Datum {
         Datum::Text(SmolStr::new(text))
@@ -125,13 +125,13 @@ impl Datum {
 
     /// Returns the cost of comparing, hashing or copying the value.
     #[inline(always)]
-    pub(crate) fn steps(&self) -> usize {
+    pub fn steps(&self) -> usize {
         self.bytes().div_ceil(crate::budget::BYTES_PER_STEP)
     }
 
     /// Returns whether the value is [tracked](crate::budget::Budget::track) separately from its rows.
     #[inline(always)]
-    pub(crate) fn is_large(&self) -> bool {
+    pub fn is_large(&self) -> bool {
         match self {
             Datum::Text(text) => text.len() > Datum::SMALL_BYTES_MAX,
             Datum::Binary(bytes) => bytes.len() > Datum::SMALL_BYTES_MAX,
@@ -169,7 +169,7 @@ impl Datum {
 }
 
 /// Returns the approximate memory size of a row in bytes.
-pub(crate) fn bytes_of(row: &[Datum]) -> usize {
+pub fn bytes_of(row: &[Datum]) -> usize {
     row.iter().map(Datum::bytes).sum()
 }
 

@@ -18,10 +18,10 @@ use std::{
 };
 
 /// The cost of reading one row.
-pub(crate) const STEPS_PER_ROW: usize = 32;
+pub const STEPS_PER_ROW: usize = 32;
 
 /// Bytes that are copied, compared or hashed in one step.
-pub(crate) const BYTES_PER_STEP: usize = 32;
+pub const BYTES_PER_STEP: usize = 32;
 
 /// Usage is reported after this much work, and whenever memory has grown by [`REPORT_BYTES`].
 const REPORT_STEPS: usize = 1_024 * STEPS_PER_ROW;
@@ -82,7 +82,7 @@ impl PlanBudget {
         self.0.steps.get() > PLAN_STEPS_MAX || self.bytes() > PLAN_BYTES_MAX
     }
 
-    pub(crate) fn spend(&self, steps: usize) -> Result<()> {
+    pub fn spend(&self, steps: usize) -> Result<()> {
         let total = self.0.steps.get().saturating_add(steps);
         self.0.steps.set(total);
         if self.is_exhausted() {
@@ -100,12 +100,12 @@ impl PlanBudget {
         (self.0.watch.borrow_mut())(Usage { rows, bytes: self.bytes() })
     }
 
-    pub(crate) fn hold(&self, bytes: usize) -> Result<()> {
+    pub fn hold(&self, bytes: usize) -> Result<()> {
         self.0.bytes.set(self.bytes() + bytes);
         self.spend(bytes / (REPORT_BYTES / REPORT_STEPS))
     }
 
-    pub(crate) fn release(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         self.0.bytes.set(self.bytes() - bytes);
     }
 }
@@ -115,7 +115,7 @@ impl PlanBudget {
 /// Operators [`hold`](Budget::hold) memory for the rows they keep. A large value is shared between slots,
 /// arguments, caches and rows, so it is [`track`](Budget::track)ed instead: it is charged once, from its
 /// creation until its last reference is gone.
-pub(crate) struct Budget<'a> {
+pub struct Budget<'a> {
     watch: &'a mut dyn FnMut(Usage) -> Result<()>,
     /// Steps spent since the last report.
     steps: usize,
@@ -127,11 +127,11 @@ pub(crate) struct Budget<'a> {
     /// Bytes that may be tracked before unreferenced values are freed.
     bytes_until_sweep: usize,
     /// Whether the statement was aborted by this budget.
-    pub(crate) is_exhausted: bool,
+    pub is_exhausted: bool,
 }
 
 impl<'a> Budget<'a> {
-    pub(crate) fn new(bytes_max: usize, watch: &'a mut dyn FnMut(Usage) -> Result<()>) -> Budget<'a> {
+    pub fn new(bytes_max: usize, watch: &'a mut dyn FnMut(Usage) -> Result<()>) -> Budget<'a> {
         Budget {
             watch,
             steps: 0,
@@ -144,31 +144,31 @@ impl<'a> Budget<'a> {
         }
     }
 
-    pub(crate) fn bytes_max(&self) -> usize {
+    pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
     #[inline(always)]
-    pub(crate) fn spend(&mut self, steps: usize) -> Result<()> {
+    pub fn spend(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;
         if self.steps < REPORT_STEPS { Ok(()) } else { self.report() }
     }
 
     #[cold]
-    pub(crate) fn report(&mut self) -> Result<()> {
+    pub fn report(&mut self) -> Result<()> {
         self.report_at_bytes = (self.bytes + REPORT_BYTES).min(self.bytes_max);
         let usage = Usage { rows: std::mem::take(&mut self.steps) / STEPS_PER_ROW, bytes: self.bytes };
         (self.watch)(usage).inspect_err(|_| self.is_exhausted = true)
     }
 
     #[inline]
-    pub(crate) fn hold(&mut self, bytes: usize) -> Result<()> {
+    pub fn hold(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
         self.steps += bytes / BYTES_PER_STEP;
         if self.bytes <= self.report_at_bytes { Ok(()) } else { self.check_memory() }
     }
 
-    pub(crate) fn release(&mut self, bytes: usize) {
+    pub fn release(&mut self, bytes: usize) {
         self.bytes -= bytes;
     }
 
@@ -191,7 +191,7 @@ impl<'a> Budget<'a> {
 
     /// Charges a value that was just computed or read, unless it is small or already shared.
     #[inline(always)]
-    pub(crate) fn track(&mut self, datum: &Datum) -> Result<()> {
+    pub fn track(&mut self, datum: &Datum) -> Result<()> {
         if datum.is_large() && is_only_reference(datum) { self.track_new(datum) } else { Ok(()) }
     }
 
@@ -223,7 +223,7 @@ impl<'a> Budget<'a> {
     }
 
     /// Sorts items stably by their keys, charging each comparison.
-    pub(crate) fn sort<'k, T>(
+    pub fn sort<'k, T>(
         &mut self,
         items: &mut [T],
         key: impl Fn(&T) -> &'k [Datum],
@@ -252,17 +252,17 @@ fn is_only_reference(datum: &Datum) -> bool {
 
 /// Returns the memory needed to keep a row, excluding the large values, which are tracked separately.
 #[inline]
-pub(crate) fn held_bytes(row: &[Datum]) -> usize {
+pub fn held_bytes(row: &[Datum]) -> usize {
     row.iter().map(|datum| if datum.is_large() { size_of::<Datum>() } else { datum.bytes() }).sum()
 }
 
 /// Returns the cost of comparing or hashing a row.
 #[inline]
-pub(crate) fn steps_of(row: &[Datum]) -> usize {
+pub fn steps_of(row: &[Datum]) -> usize {
     row.iter().map(Datum::steps).sum()
 }
 
-pub(crate) fn check_array(bytes: usize) -> Result<()> {
+pub fn check_array(bytes: usize) -> Result<()> {
     if bytes > ARRAY_BYTES_MAX {
         let message = format!("an array would exceed {} MiB: use rows instead", ARRAY_BYTES_MAX >> 20);
         return Err(SqlError::new(ErrorKind::Limit, message));
@@ -271,13 +271,13 @@ pub(crate) fn check_array(bytes: usize) -> Result<()> {
 }
 
 /// Runs library code whose callbacks cannot return an error, and lets them call [`interrupt`] instead.
-pub(crate) fn interruptible<T>(work: impl FnOnce() -> T) -> Result<T> {
+pub fn interruptible<T>(work: impl FnOnce() -> T) -> Result<T> {
     catch_unwind(AssertUnwindSafe(work))
         .map_err(|payload| *payload.downcast::<SqlError>().unwrap_or_else(|other| resume_unwind(other)))
 }
 
 /// Unwinds to the enclosing [`interruptible`], without running the panic hook.
 #[cold]
-pub(crate) fn interrupt(error: SqlError) -> ! {
+pub fn interrupt(error: SqlError) -> ! {
     resume_unwind(Box::new(error))
 }

@@ -9,10 +9,10 @@ mod number;
 mod pattern;
 mod regex;
 mod text;
-pub(crate) mod time;
+pub mod time;
 
-pub(crate) use array::table_function;
-pub(crate) use text::check_length;
+pub use array::table_function;
+pub use text::check_length;
 
 use crate::{Datum, SqlType, budget::Budget, error::Result};
 use std::{fmt, sync::Arc};
@@ -36,18 +36,18 @@ const EXTENSION_STEPS: usize = 2_048;
 /// A scalar function.
 #[derive(Clone)]
 pub struct Function {
-    pub(crate) name: String,
-    pub(crate) parameters: Vec<Pattern>,
+    pub name: String,
+    pub parameters: Vec<Pattern>,
     /// Minimum and maximum number of arguments.
-    pub(crate) arity: (usize, usize),
-    pub(crate) result: Pattern,
-    pub(crate) takes_nulls: bool,
-    pub(crate) code: Arc<Code>,
+    pub arity: (usize, usize),
+    pub result: Pattern,
+    pub takes_nulls: bool,
+    pub code: Arc<Code>,
 }
 
 /// A parameter type or return type in a signature.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Pattern {
+pub enum Pattern {
     Type(SqlType),
     /// A number of any type.
     Number,
@@ -91,7 +91,7 @@ impl Function {
     }
 
     /// Creates a function that charges any work beyond reading its arguments and writing its result.
-    pub(crate) fn metered(
+    pub fn metered(
         name: &str,
         signature: &str,
         code: impl Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync + 'static,
@@ -119,7 +119,7 @@ impl Function {
     }
 
     /// Returns the expected type of the argument at `position`.
-    pub(crate) fn parameter(&self, position: usize) -> Pattern {
+    pub fn parameter(&self, position: usize) -> Pattern {
         self.parameters.get(position).or(self.parameters.last()).copied().unwrap_or(Pattern::Any)
     }
 }
@@ -161,7 +161,7 @@ impl fmt::Debug for Function {
 }
 
 /// Returns the built-in overloads of `name`, which must be lowercase.
-pub(crate) fn named(name: &str) -> impl Iterator<Item = Function> {
+pub fn named(name: &str) -> impl Iterator<Item = Function> {
     matching(move |names| names.split(' ').find(|known| *known == name))
 }
 
@@ -179,7 +179,7 @@ fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl 
 }
 
 /// Returns the lowercase names of the built-in scalar functions.
-pub(crate) fn function_names() -> impl Iterator<Item = &'static str> {
+pub fn function_names() -> impl Iterator<Item = &'static str> {
     let plain = ENTRIES.into_iter().flatten().map(|entry| entry.0);
     let names = plain.chain(METERED.into_iter().flatten().map(|entry| entry.0));
     names.flat_map(|names| names.split(' ')).filter(|name| !name.starts_with('_'))

@@ -87,7 +87,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
-pub(crate) fn check_length(bytes: usize) -> Result<()> {
+pub fn check_length(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX as usize {
         return Err(SqlError::value(format!("string exceeds the maximum length of {VALUE_BYTES_MAX} bytes")));
     }

@@ -45,10 +45,10 @@ type TableCode = dyn Fn(&[Datum]) -> Result<RowIterator, SqlError> + Send + Sync
 /// A set-returning function.
 #[derive(Clone)]
 pub struct TableFunction {
-    pub(crate) name: String,
-    pub(crate) parameters: Vec<SqlType>,
-    pub(crate) columns: Vec<Column>,
-    pub(crate) code: Arc<TableCode>,
+    pub name: String,
+    pub parameters: Vec<SqlType>,
+    pub columns: Vec<Column>,
+    pub code: Arc<TableCode>,
 }
 
 impl TableFunction {
@@ -65,7 +65,7 @@ impl TableFunction {
 
     /// Combines two functions into one that returns their rows side by side, padding the shorter result with
     /// NULLs. The parameter lists are concatenated.
-    pub(crate) fn zip(self, other: TableFunction) -> TableFunction {
+    pub fn zip(self, other: TableFunction) -> TableFunction {
         let (count, widths) = (self.parameters.len(), [self.columns.len(), other.columns.len()]);
         let (left, right) = (self.code, other.code);
         let (parameters, columns) =

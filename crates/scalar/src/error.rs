@@ -66,18 +66,18 @@ impl SqlError {
         SqlError::new(ErrorKind::Value, message)
     }
 
-    pub(crate) fn syntax(message: impl Into<String>) -> SqlError {
+    pub fn syntax(message: impl Into<String>) -> SqlError {
         SqlError::new(ErrorKind::Syntax, message)
     }
 
     /// Creates the error "`feature` is not supported".
-    pub(crate) fn unsupported(feature: impl fmt::Display) -> SqlError {
+    pub fn unsupported(feature: impl fmt::Display) -> SqlError {
         SqlError::new(ErrorKind::Unsupported, format!("{feature} is not supported"))
     }
 
     /// Sets the position unless one is already set. Ignores spans at line 0, which the parser uses for
     /// unknown positions.
-    pub(crate) fn at(mut self, span: Span) -> SqlError {
+    pub fn at(mut self, span: Span) -> SqlError {
         let (line, column) = (span.start.line as u32, span.start.column as u32);
         self.position = self.position.or((line > 0).then_some(Position { line, column }));
         self
@@ -114,4 +114,4 @@ impl From<ArithmeticError> for SqlError {
     }
 }
 
-pub(crate) type Result<T> = std::result::Result<T, SqlError>;
+pub type Result<T> = std::result::Result<T, SqlError>;

@@ -55,7 +55,7 @@ fn bound(arguments: &[Datum], bound: i64) -> Datum {
 }
 
 /// Returns the built-in table function with this name and these argument types.
-pub(crate) fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableFunction> {
+pub fn table_function(name: &str, arguments: &[SqlType]) -> Option<TableFunction> {
     let column = |sql_type| vec![Column::new(name, sql_type)];
     Some(match (name, arguments) {
         ("unnest", [array]) => {

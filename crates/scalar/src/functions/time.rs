@@ -108,7 +108,7 @@ const LAST_US: i64 = 253_402_300_799_999_999;
 /// A time keyword: its space-separated spellings, and its meaning as a unit and as a date part.
 type Word = (&'static str, Option<TimeUnit>, Option<DatePart>);
 
-pub(crate) const UNITS: &[Word] = &[
+pub const UNITS: &[Word] = &[
     ("year years y", Some(TimeUnit::Year), Some(DatePart::Year)),
     ("quarter quarters", Some(TimeUnit::Quarter), Some(DatePart::Quarter)),
     ("month months mon mons", Some(TimeUnit::Month), Some(DatePart::Month)),
@@ -130,7 +130,7 @@ pub(crate) const UNITS: &[Word] = &[
 ];
 
 /// Returns the index of `word` in [`UNITS`].
-pub(crate) fn find_unit(word: &str) -> Result<usize> {
+pub fn find_unit(word: &str) -> Result<usize> {
     let found = UNITS.iter().position(|known| known.0.split(' ').any(|name| name.eq_ignore_ascii_case(word)));
     found.ok_or_else(|| {
         SqlError::syntax(format!("unknown time unit {word:.40}; expected a unit such as SECOND, HOUR or DAY"))
@@ -138,7 +138,7 @@ pub(crate) fn find_unit(word: &str) -> Result<usize> {
 }
 
 /// Returns whether EXTRACT has a fractional result for `UNITS[position]`.
-pub(crate) fn has_fraction(position: usize) -> bool {
+pub fn has_fraction(position: usize) -> bool {
     UNITS[position].0 == "epoch" || UNITS[position].2 == Some(DatePart::Second)
 }
 
@@ -176,7 +176,7 @@ fn too_large() -> SqlError {
 }
 
 /// Converts the result of checked arithmetic to a timestamp. `None` becomes an overflow error.
-pub(crate) fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
+pub fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
     micros.filter(|micros| *micros != i64::MIN).map(Datum::Timestamp).ok_or_else(too_large)
 }
 
@@ -186,7 +186,7 @@ fn valid_micros(value: &Datum) -> Result<i64> {
 }
 
 /// Adds an interval to a timestamp. When adding months, the day is clamped to the end of the month.
-pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
+pub fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
     if interval.months != 0 {
         let start = valid_micros(&Datum::Timestamp(micros))?;
         micros = add_units(TimeUnit::Month, interval.months.into(), start).ok_or_else(too_large)?;
@@ -260,7 +260,7 @@ fn parse_time_us(text: &str) -> Option<i64> {
 }
 
 /// Parses an interval such as `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. The default unit is seconds.
-pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
+pub fn parse_interval(text: &str) -> Result<Interval> {
     let read = || {
         let (mut sum, mut words) = (Interval::default(), text.split_whitespace().peekable());
         words.peek()?;

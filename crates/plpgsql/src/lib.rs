@@ -1,0 +1,1 @@
+//! A subset of PL/pgSQL for stored procedures.

@@ -1,0 +1,20 @@
+//! SQL values, types, casts and scalar functions, with the budgets that bound their cost.
+//!
+//! This is the part of SQL evaluation that needs no plan and no table. It performs no I/O and reads no clock.
+
+pub mod budget;
+pub mod cast;
+pub mod datum;
+pub mod error;
+pub mod extension;
+pub mod functions;
+pub mod limits;
+pub mod types;
+
+pub use budget::{PlanBudget, Usage};
+pub use cast::cast;
+pub use datum::{Datum, Interval};
+pub use error::{Constraint, ErrorKind, SqlError};
+pub use extension::{Extension, RowIterator, TableFunction};
+pub use functions::Function;
+pub use types::{Column, ResultSet, SqlType};
