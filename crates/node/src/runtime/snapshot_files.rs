@@ -218,6 +218,10 @@ fn manifest(catalog: &Catalog) -> Vec<u8> {
 }
 
 fn catalog_of(manifest: &[u8], legacy: &LegacyCatalogs) -> Option<Arc<Catalog>> {
+    // A new cluster can take a snapshot before it has tables. That manifest has no DDL either.
+    if manifest == self::manifest(&Catalog::default()) {
+        return Some(Arc::default());
+    }
     let (fingerprint, text) = manifest.split_first_chunk()?;
     if text.is_empty() {
         return legacy.find(u32::from_le_bytes(*fingerprint));
@@ -312,5 +316,17 @@ impl SnapshotFiles {
     /// `None` unless every partition has two snapshots.
     pub fn cut_index(&self) -> Option<u64> {
         self.retained.iter().map(|&(_, cut_index)| cut_index).min().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manifest_of_an_empty_catalog_needs_no_legacy_schema() {
+        let legacy = LegacyCatalogs::default();
+        assert!(catalog_of(&manifest(&Catalog::default()), &legacy).unwrap().tables.is_empty());
+        assert!(catalog_of(&[1, 2, 3, 4], &legacy).is_none());
     }
 }
