@@ -6,7 +6,10 @@
 use std::cmp::Ordering;
 
 use crate::{
+    ddl::Dialect,
     expression::{Condition, Expression},
+    lexer::{Kind, Lexer},
+    refinement::{DeclaredType, Refinement},
     row::Layout,
     task::TaskDef,
     types::Type,
@@ -49,6 +52,8 @@ pub struct QueryView {
     pub columns: Vec<String>,
     /// The original text of the SELECT statement.
     pub sql: String,
+    /// The conventions of the query, whichever client reads the view.
+    pub dialect: Dialect,
 }
 
 /// A role declared with `CREATE ROLE`.
@@ -65,6 +70,8 @@ pub struct RoleDef {
 pub struct TableDef {
     /// The name, folded to upper case as in VoltDB. Lookups are case-insensitive.
     pub name: String,
+    /// The name that PostgreSQL clients see, if it was quoted and is not in lower case.
+    pub spelling: Option<String>,
     pub columns: Vec<ColumnDef>,
     pub layout: Layout,
     pub kind: TableKind,
@@ -73,6 +80,8 @@ pub struct TableDef {
     pub primary_key: Option<KeyDef>,
     /// Unique constraints other than the primary key.
     pub uniques: Vec<KeyDef>,
+    /// CHECK constraints, sorted by name.
+    pub checks: Vec<CheckDef>,
     pub indexes: Vec<IndexDef>,
     /// Expression indexes and partial indexes, sorted by name.
     pub expression_indexes: Vec<ExpressionIndex>,
@@ -112,7 +121,11 @@ pub enum TableOrganization {
 pub struct ColumnDef {
     /// The name, in upper case.
     pub name: String,
+    /// The name that PostgreSQL clients see, if it was quoted and is not in lower case.
+    pub spelling: Option<String>,
+    /// The storage type.
     pub column_type: Type,
+    pub refinement: Option<Refinement>,
     pub nullable: bool,
     /// The default value, or `Value::Null` if none is declared.
     pub default: Value,
@@ -129,6 +142,17 @@ pub struct ColumnDef {
 }
 
 impl ColumnDef {
+    /// Returns the storage type with its refinement.
+    #[inline]
+    pub fn declared_type(&self) -> DeclaredType {
+        DeclaredType { storage: self.column_type, refinement: self.refinement }
+    }
+
+    /// Returns the name that PostgreSQL clients see.
+    pub fn postgres_name(&self) -> String {
+        self.spelling.clone().unwrap_or_else(|| self.name.to_ascii_lowercase())
+    }
+
     /// Returns whether the column has a default other than NULL.
     pub fn has_default(&self) -> bool {
         self.default_now || self.default != Value::Null
@@ -141,6 +165,42 @@ pub struct KeyDef {
     /// The constraint name, in upper case. Generated if the DDL does not specify one.
     pub name: String,
     pub columns: Vec<usize>,
+    /// Whether a key that contains a NULL never counts as a duplicate, as in PostgreSQL.
+    pub nulls_distinct: bool,
+}
+
+/// A CHECK constraint. The SQL planner compiles its condition with PostgreSQL's conventions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CheckDef {
+    /// The constraint name, in upper case. It is unique within the table.
+    pub name: String,
+    /// The original text of the condition.
+    pub sql: String,
+}
+
+impl CheckDef {
+    /// Returns the distinct columns of `table` that the condition references, in order of appearance.
+    pub fn columns(&self, table: &TableDef) -> Vec<usize> {
+        let tokens = Vec::from_iter(Lexer::new(&self.sql));
+        let mut columns = Vec::new();
+        for (at, token) in tokens.iter().enumerate() {
+            let follows = |distance: usize, words: &[&str]| {
+                at.checked_sub(distance).is_some_and(|before| tokens[before].is_any(words))
+            };
+            let is_prefix = |next: &crate::lexer::Token<'_>| {
+                next.kind == Kind::String || next.is_any(&["(", ".", "TIME", "ZONE"])
+            };
+            // Functions, types and date parts can have the same names as columns.
+            let is_date_part = follows(1, &["("]) && follows(2, &["EXTRACT"]);
+            let is_column = matches!(token.kind, Kind::Word | Kind::QuotedName)
+                && !tokens.get(at + 1).is_some_and(is_prefix)
+                && !follows(1, &["::", "AS"])
+                && !is_date_part;
+            let column = is_column.then(|| table.column(&token.value())).flatten();
+            columns.extend(column.filter(|column| !columns.contains(column)));
+        }
+        columns
+    }
 }
 
 /// An index on plain columns.
@@ -149,6 +209,8 @@ pub struct IndexDef {
     pub name: String,
     pub columns: Vec<usize>,
     pub unique: bool,
+    /// Whether a key that contains a NULL never counts as a duplicate, as in PostgreSQL.
+    pub nulls_distinct: bool,
 }
 
 /// An expression index or partial index. It can enforce uniqueness but is not used for lookups.
@@ -168,6 +230,8 @@ pub struct ExpressionIndex {
 pub struct UniqueExpressions {
     pub parts: Vec<Expression>,
     pub filter: Option<Condition>,
+    /// Whether a key that contains a NULL never counts as a duplicate, as in PostgreSQL.
+    pub nulls_distinct: bool,
 }
 
 impl ExpressionIndex {
@@ -311,7 +375,7 @@ pub enum TopicSource {
 }
 
 /// A `CREATE [DIRECTED] PROCEDURE` declaration. Compiled procedure code is registered separately.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct ProcedureDecl {
     pub name: String,
     pub directed: bool,
@@ -322,12 +386,14 @@ pub struct ProcedureDecl {
     pub class: Option<String>,
     /// The SQL text that follows `AS`.
     pub sql: Option<String>,
+    /// The parameters and the unquoted body, for `LANGUAGE plpgsql`.
+    pub plpgsql: Option<crate::plpgsql::Plpgsql>,
 }
 
 impl ProcedureDecl {
-    /// Returns the SQL body without any enclosing `BEGIN` and `END`.
+    /// Returns the SQL body without any enclosing `BEGIN` and `END`, or `None` for another language.
     pub fn statements(&self) -> Option<&str> {
-        let text = self.sql.as_deref()?;
+        let text = self.sql.as_deref().filter(|_| self.plpgsql.is_none())?;
         let (first, rest) = text.split_at_checked("BEGIN".len()).unwrap_or_default();
         let inner = rest.len().checked_sub("END".len()).and_then(|end| rest.split_at_checked(end));
         let is_block = |(_, last): &(&str, &str)| {
@@ -445,6 +511,8 @@ impl TableDef {
             nullable: true,
             default: Value::Null,
             default_now: false,
+            refinement: None,
+            spelling: None,
             hidden: false,
             personal: false,
             added: 0,
@@ -461,12 +529,19 @@ impl TableDef {
             expression_indexes: Vec::new(),
             ttl: None,
             tiered: false,
+            checks: Vec::new(),
+            spelling: None,
         }
     }
 
     /// Returns whether the table has a unique expression index or unique partial index.
     pub fn has_unique_expressions(&self) -> bool {
         self.expression_indexes.iter().any(|index| index.unique.is_some())
+    }
+
+    /// Returns the name that PostgreSQL clients see.
+    pub fn postgres_name(&self) -> String {
+        self.spelling.clone().unwrap_or_else(|| self.name.to_ascii_lowercase())
     }
 
     /// Returns whether this is a placeholder for a dropped table.

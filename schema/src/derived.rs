@@ -105,7 +105,12 @@ impl Derived {
         match self {
             Derived::Copy { source, key, time } => {
                 let (name, source) = (format!("{COPY_PREFIX}{source}_{id}"), catalog.table(source));
-                let index = IndexDef { name: format!("{name}_KEY"), columns: vec![key, time], unique: false };
+                let index = IndexDef {
+                    name: format!("{name}_KEY"),
+                    columns: vec![key, time],
+                    unique: false,
+                    nulls_distinct: false,
+                };
                 let mut columns = source.columns.clone();
                 columns[key].nullable = false;
                 TableDef {

@@ -5,6 +5,7 @@
 mod calendar;
 mod cost;
 mod evaluate;
+mod portable;
 pub mod scalar;
 pub mod time_window;
 

@@ -63,6 +63,8 @@ fn strip(table: &mut TableDef) {
     table.indexes.clear();
     table.expression_indexes.clear();
     table.uniques.clear();
+    table.checks.clear();
+    table.spelling = None;
     table.ttl = None;
     if let Some(key) = &mut table.primary_key {
         key.name = "K".to_string();
@@ -75,6 +77,8 @@ fn strip(table: &mut TableDef) {
         column.default = Value::Null;
         column.default_now = false;
         column.personal = false;
+        column.refinement = None;
+        column.spelling = None;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The data model: column types, values, the catalog and their encodings. This crate performs no I/O.
 //!
-//! - [`types`] and [`value`]: VoltDB's column types, and values with their conversions.
+//! - [`types`] and [`value`]: VoltDB's column types, and values with their conversions. [`refinement`]:
+//!   PostgreSQL's column types.
 //! - [`ddl`] parses and validates DDL into a [`catalog`]. [`lexer`] tokenizes all SQL text.
 //! - [`expression`]: the expressions of materialized views and indexes.
 //! - [`row`]: the byte layout of a row. [`record`]: a row as a list of values.
@@ -16,7 +17,9 @@ pub mod expression;
 pub mod fingerprint;
 pub mod lexer;
 pub mod mask;
+pub mod plpgsql;
 pub mod record;
+pub mod refinement;
 pub mod ring;
 pub mod row;
 pub mod suggest;

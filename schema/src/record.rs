@@ -11,7 +11,7 @@ use crate::{
     types::Type,
     value::{
         ConvertError, Decimal, NULL_BIGINT, NULL_DECIMAL, NULL_FLOAT, NULL_INTEGER, NULL_SMALLINT,
-        NULL_TINYINT, Value, check_binary_length, check_text_length, convert,
+        NULL_TINYINT, Value, check_binary_length, check_text_length,
     },
 };
 
@@ -28,7 +28,11 @@ pub enum RowError {
 
 /// Returns the value for a column that an INSERT omits. `now_us` is the transaction time.
 pub fn default_value(column: &ColumnDef, now_us: i64) -> Value {
-    if column.default_now { Value::Timestamp(now_us) } else { column.default.clone() }
+    if !column.default_now {
+        return column.default.clone();
+    }
+    let now = Value::Timestamp(now_us);
+    column.refinement.and_then(|refinement| refinement.round(&now)).unwrap_or(now)
 }
 
 /// Encodes a row and appends it to `fixed` and `tail`.
@@ -97,7 +101,7 @@ impl ColumnWriter<'_> {
         // Fast path for the most common types, when no conversion is needed.
         match (value, &self.column.column_type) {
             (Value::BigInt(number), Type::BigInt) | (Value::Timestamp(number), Type::Timestamp)
-                if *number != NULL_BIGINT =>
+                if *number != NULL_BIGINT && self.column.refinement.is_none() =>
             {
                 self.fixed.extend_from_slice(&number.to_le_bytes());
                 Ok(())
@@ -152,11 +156,11 @@ pub fn encode(
     tail: &mut Vec<u8>,
 ) -> Result<(), RowError> {
     let converted;
-    let value = if is_of_type(value, column.column_type) {
+    let value = if is_of_type(value, column.column_type) && column.refinement.is_none() {
         value
     } else {
         converted =
-            convert(value, column.column_type).map_err(|error| conversion_error(table, column, error))?;
+            column.declared_type().assign(value).map_err(|error| conversion_error(table, column, error))?;
         &converted
     };
     if value.is_null() && !column.nullable {
@@ -317,7 +321,7 @@ mod tests {
 
     impl Value {
         fn into_tiny(self) -> Value {
-            convert(&self, Type::TinyInt).unwrap()
+            crate::value::convert(&self, Type::TinyInt).unwrap()
         }
     }
 

@@ -266,6 +266,8 @@ mod tests {
             nullable: true,
             default: crate::value::Value::Null,
             default_now: false,
+            refinement: None,
+            spelling: None,
             hidden: false,
             personal: false,
             added,

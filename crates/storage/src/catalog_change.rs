@@ -54,7 +54,9 @@ impl CatalogChangeError {
                 format!(
                     "column {}.{} contains a value that is not a valid {}{null}: update or delete those \
                      rows first",
-                    table.name, column.name, column.column_type
+                    table.name,
+                    column.name,
+                    column.declared_type()
                 )
             }
             CatalogChangeError::NoDefault { table, column } => {
@@ -184,6 +186,7 @@ impl Store {
         // Skip the check during replay: an older version may have committed a change that is now rejected.
         if self.is_recording {
             self.check_columns(&next.catalog)?;
+            self.validate_tables(&next.catalog, now_us)?;
         }
         // Drop any tables from the previous change that were not collected with `take_replaced`.
         self.replaced.clear();
@@ -394,10 +397,12 @@ impl Store {
 
 /// Returns, for each index of `new`, the position of the equivalent index of `old`, if any.
 fn match_indexes(old: &TableDef, new: &TableDef) -> Vec<Option<usize>> {
-    let mut before: Vec<_> =
-        index_definitions(old).map(|(columns, key)| Some((columns, key.is_some()))).collect();
+    let mut before: Vec<_> = index_definitions(old)
+        .map(|(columns, key)| Some((columns, key.map(|key| key.has_distinct_nulls(old)))))
+        .collect();
     let positions = index_definitions(new).map(|(columns, key)| {
-        let position = before.iter().position(|known| *known == Some((columns, key.is_some())))?;
+        let wanted = Some((columns, key.map(|key| key.has_distinct_nulls(new))));
+        let position = before.iter().position(|known| *known == wanted)?;
         before[position] = None;
         Some(position)
     });
@@ -556,15 +561,14 @@ fn has_compatible_rows(old: &TableDef, new: &TableDef) -> bool {
         && old.partition_column == new.partition_column
         && key(old) == key(new)
         && old.columns.iter().zip(&new.columns).all(|(old, new)| {
-            old.name == new.name
-                && (!old.nullable || new.nullable)
-                && is_widening(new.column_type, old.column_type)
+            old.name == new.name && (!old.nullable || new.nullable) && is_widening(new, old)
         })
 }
 
-/// Returns whether every value of type `old` is valid for type `new` and has the same encoding.
-pub(crate) fn is_widening(new: Type, old: Type) -> bool {
-    match (new, old) {
+/// Returns whether every value of column `old` is valid for the type of `new` and has the same encoding.
+pub(crate) fn is_widening(new: &ColumnDef, old: &ColumnDef) -> bool {
+    match (new.column_type, old.column_type) {
+        _ if new.refinement != old.refinement && new.declared_type().is_restricted() => false,
         (Type::Varchar { max: new, in_bytes: a }, Type::Varchar { max: old, in_bytes: b }) => {
             a == b && new >= old
         }

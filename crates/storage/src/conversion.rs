@@ -51,9 +51,7 @@ impl<'a> Conversion<'a> {
                 continue;
             };
             let old_column = &old.columns[old_position];
-            if !is_widening(column.column_type, old_column.column_type)
-                || old_column.nullable && !column.nullable
-            {
+            if !is_widening(column, old_column) || old_column.nullable && !column.nullable {
                 parts.push(Part::Value { old: old_position, new: position });
                 continue;
             }
@@ -81,16 +79,19 @@ impl<'a> Conversion<'a> {
     pub(crate) fn order(&self) -> Option<Order> {
         let clustering = |table: &'a TableDef| match table.kind {
             TableKind::Table(TableOrganization::History { key, time }) => {
-                Some((&table.columns[key], &table.columns[time].name))
+                Some((&table.columns[key], &table.columns[time]))
             }
             _ => None,
         };
         let (new, new_time) = clustering(self.new)?;
         let is_preserved = clustering(self.old).is_some_and(|(old, old_time)| {
             // The conversion must not merge distinct keys.
-            let is_one_to_one = is_widening(new.column_type, old.column_type)
-                || new.column_type.is_integer() && old.column_type.is_integer();
-            old.name == new.name && old_time == new_time && is_one_to_one
+            let is_one_to_one =
+                is_widening(new, old) || new.column_type.is_integer() && old.column_type.is_integer();
+            old.name == new.name
+                && old_time.name == new_time.name
+                && is_widening(new_time, old_time)
+                && is_one_to_one
         });
         Some(if is_preserved { Order::Preserved } else { Order::ByImage })
     }

@@ -23,7 +23,7 @@ impl ExpressionKey {
         ExpressionKey { expressions: expressions.clone(), columns }
     }
 
-    /// Returns the row's key, or `None` if the index's filter excludes the row.
+    /// Returns the row's key, or `None` if the filter or `NULLS DISTINCT` exempts the row.
     ///
     /// No key is a prefix of another. An expression that fails, such as a division by zero, is treated as
     /// NULL.
@@ -40,6 +40,7 @@ impl ExpressionKey {
             let value = part.value(&context).unwrap_or(Value::Null);
             bytes.push(u8::from(value != Value::Null));
             match value {
+                Value::Null if self.expressions.nulls_distinct => return None,
                 Value::Null => {}
                 Value::Varchar(text) => key::push_text(Some(text.as_bytes()), &mut bytes),
                 Value::Varbinary(value) => key::push_text(Some(&value), &mut bytes),

@@ -140,6 +140,7 @@ impl Store {
         if self.shapes[usize::from(table)].layout.is_too_long(row) {
             return Err(WriteError::RowTooLong { table });
         }
+        self.validate(table, row)?;
         if let Some(tokens) = &self.guard.tokens
             && let Some(column) = tokens.find_plaintext(self.catalog.table(table), row)
         {

@@ -34,6 +34,8 @@ pub(crate) struct Index {
     entry_columns: Vec<KeyColumn>,
     lookup: RowLookup,
     pub(crate) unique: Option<UniqueKey>,
+    /// Whether keys with a NULL in `columns` may repeat.
+    nulls_distinct: bool,
     entries: Entries,
     /// The layout for packing an entry into a `u128`, if it fits.
     packed: Option<Box<PackedLayout>>,
@@ -83,6 +85,7 @@ const ROW_ID_BYTES: usize = 4;
 
 impl Index {
     pub(crate) fn new(table: &TableDef, key: IndexKey<'_>, unique: Option<UniqueKey>) -> Index {
+        let nulls_distinct = unique.is_some_and(|key| key.has_distinct_nulls(table));
         let columns = match key {
             IndexKey::Columns(columns) => columns,
             IndexKey::Expressions(expressions) => {
@@ -91,6 +94,7 @@ impl Index {
                     entry_columns: Vec::new(),
                     lookup: RowLookup::ByRowId,
                     unique,
+                    nulls_distinct,
                     entries: Entries::Variable(EntrySet::default()),
                     packed: None,
                     expressions: Some(Box::new(ExpressionKey::new(table, expressions))),
@@ -133,7 +137,16 @@ impl Index {
             _ => Entries::Variable(EntrySet::default()),
         };
         let packed = PackedLayout::new(&entry_columns, row_id > 0).map(Box::new);
-        Index { columns: key_columns, entry_columns, lookup, unique, entries, packed, expressions: None }
+        Index {
+            columns: key_columns,
+            entry_columns,
+            lookup,
+            unique,
+            nulls_distinct,
+            entries,
+            packed,
+            expressions: None,
+        }
     }
 
     /// Returns whether the index stores entries that writes must maintain.
@@ -259,6 +272,9 @@ impl Index {
             Some(Some(key)) => key,
             Some(None) => return false,
         };
+        if self.may_repeat(&key) {
+            return false;
+        }
         let is_other =
             |entry: &[u8]| entry.starts_with(&key) && except.is_none_or(|except| row_id(entry) != except);
         // A unique index has at most one entry per key.
@@ -270,6 +286,10 @@ impl Index {
                 set.range::<[u8], _>(from).next().is_some_and(|entry| is_other(entry))
             }
         }
+    }
+
+    fn may_repeat(&self, key: &[u8]) -> bool {
+        self.nulls_distinct && key::has_null(&self.columns, key)
     }
 
     /// Bulk-loads an empty index from all rows of its table.
@@ -333,7 +353,7 @@ impl Index {
                     None => key::encoded_len(&self.columns, entry).expect("an entry is well formed"),
                 };
                 let key = &entry[..length];
-                before.replace(key) == Some(key)
+                before.replace(key) == Some(key) && !self.may_repeat(key)
             })
     }
 

@@ -187,6 +187,14 @@ pub fn encoded_len(columns: &[KeyColumn], bytes: &[u8]) -> Option<usize> {
     Some(at)
 }
 
+/// Returns whether any column of a well-formed key is NULL, which every type encodes as zeros.
+pub(crate) fn has_null(columns: &[KeyColumn], mut key: &[u8]) -> bool {
+    columns.iter().any(|column| {
+        let length = column.width().or_else(|| encoded_text_len(key)).unwrap_or(key.len());
+        key.split_off(..length).is_some_and(|value| value.iter().all(|byte| *byte == 0))
+    })
+}
+
 fn encoded_text_len(bytes: &[u8]) -> Option<usize> {
     match bytes.first()? {
         0 => return Some(1),

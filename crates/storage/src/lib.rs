@@ -59,6 +59,7 @@ mod timeline;
 mod totals;
 pub mod typed;
 mod undo;
+mod validation;
 mod values;
 mod view;
 mod view_plan;
@@ -85,11 +86,12 @@ pub use sweep::SweepCursor;
 pub use tier::History;
 pub use timeline::{EdgeTotals, Timeline};
 pub use totals::{Measure, Summands};
+pub use validation::{CheckFailure, RowValidator, ValidatorCompiler};
 pub use written::RowCounts;
 
 use thiserror::Error;
 use tollgate_schema::{
-    catalog::{Catalog, TableId},
+    catalog::{Catalog, TableDef, TableId},
     expression::ExpressionError,
     row::{RowBuf, RowRef},
 };
@@ -129,6 +131,12 @@ pub enum WriteError {
     /// A malformed UUID, detected by the typed API before the row reaches the store.
     #[error("column {column} of table {table} requires a lowercase UUID with hyphens")]
     NotAUuid { table: TableId, column: u16 },
+    /// `check` is a position in `TableDef::checks`.
+    #[error("row fails check constraint {check} of table {table}: {failure:?}")]
+    Check { table: TableId, check: u16, failure: CheckFailure },
+    /// A value that the column's refinement excludes, such as malformed JSON or a DATE with a time of day.
+    #[error("invalid value for column {column} of table {table}")]
+    InvalidValue { table: TableId, column: u16 },
     #[error("row is too long for table {table}")]
     RowTooLong { table: TableId },
     /// A procedure wrote a row to a partition that does not own its key.
@@ -156,6 +164,20 @@ pub enum UniqueKey {
     Expressions(usize),
 }
 
+impl UniqueKey {
+    /// Returns whether a key that contains a NULL never counts as a duplicate.
+    pub fn has_distinct_nulls(self, table: &TableDef) -> bool {
+        match self {
+            UniqueKey::Primary => false,
+            UniqueKey::Unique(at) => table.uniques[at].nulls_distinct,
+            UniqueKey::Index(at) => table.indexes[at].nulls_distinct,
+            UniqueKey::Expressions(at) => {
+                table.expression_indexes[at].unique.iter().any(|it| it.nulls_distinct)
+            }
+        }
+    }
+}
+
 impl WriteError {
     /// Formats the error with table, column and constraint names from `catalog`.
     pub fn message(&self, catalog: &Catalog) -> String {
@@ -175,6 +197,12 @@ impl WriteError {
             }
             WriteError::Expression { view, error } => {
                 format!("cannot update view {}: {error}", catalog.table(view).name)
+            }
+            WriteError::Check { table, check, failure } => failure.message(catalog.table(table), check),
+            WriteError::InvalidValue { table, column } => {
+                let table = catalog.table(table);
+                let column = &table.columns[usize::from(column)];
+                format!("{}.{} requires a valid {}", table.name, column.name, column.declared_type())
             }
             WriteError::NoSpace => self.to_string(),
             WriteError::Full { table } => {

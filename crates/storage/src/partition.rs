@@ -49,6 +49,7 @@ pub struct Store {
     /// Whether writes record undo and effects. This is false during replay and rollback.
     pub(crate) is_recording: bool,
     pub(crate) guard: Guard,
+    pub(crate) validator_compiler: Option<crate::ValidatorCompiler>,
     pub(crate) tier: StoreTier,
     /// See [`Store::shared_rows`].
     pub(crate) shared: Option<Arc<crate::SharedRows>>,
@@ -89,6 +90,7 @@ impl Store {
             effects_base: 0,
             is_recording: true,
             guard: Guard::default(),
+            validator_compiler: None,
             tier: StoreTier::default(),
             shared: None,
             copy_changes: Vec::new(),

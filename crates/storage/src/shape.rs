@@ -1,6 +1,9 @@
 //! Storage metadata that is precomputed from table definitions.
 
-use crate::key::KeyColumn;
+use crate::{
+    key::KeyColumn,
+    validation::{LazyValidator, has_constraints},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     row::{Layout, Slot},
@@ -21,6 +24,8 @@ pub(crate) struct Shape {
     pub(crate) partitioning: Partitioning,
     /// Whether columns were added after the table was created.
     pub(crate) has_added_columns: bool,
+    /// Set if new rows must be validated.
+    pub(crate) validator: Option<LazyValidator>,
     /// The entity copies of this table.
     pub(crate) copies: Vec<TableId>,
     /// Set if this table is an entity copy.
@@ -94,6 +99,7 @@ impl Shape {
             tail_is_text,
             partitioning,
             has_added_columns,
+            validator: has_constraints(table).then(LazyValidator::new),
             copies: Vec::new(),
             copy: None,
         }

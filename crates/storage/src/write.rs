@@ -16,7 +16,7 @@ impl Store {
     ///
     /// # Errors
     ///
-    /// Fails if the row violates a unique constraint or the write guard, a view cannot be updated, or the
+    /// Fails if the row violates a constraint or the write guard, a view cannot be updated, or the
     /// table is full.
     ///
     /// # Panics
@@ -84,6 +84,7 @@ impl Store {
         let new = RowRef { fixed, tail: old.tail };
         let needs_full_update = rows.keying.is_none()
             || !target.views.is_empty()
+            || self.shapes[usize::from(table)].validator.is_some()
             || !self.shapes[usize::from(table)].copies.is_empty()
             || !rows.same_key(old, new)
             || target.is_indexed && target.indexes.iter().any(|index| !index.same_entry(old, new))

@@ -36,6 +36,9 @@ pub(crate) fn expand(input: TokenStream) -> syn::Result<TokenStream> {
         }
 
         impl #generics ::tollgate::results::ToResults for #name #arguments #conditions {
+            const RESULT_COLUMNS: &'static [(&'static str, ::tollgate::results::Type)] =
+                <Self as ::tollgate::results::ToRow>::COLUMNS;
+
             fn to_results(self, results: &mut ::tollgate::results::Results<'_>) {
                 results.rows([self]);
             }

@@ -14,6 +14,21 @@ pub const APP_STATUS_NOT_SET: i8 = i8::MIN;
 /// booleans. Each is written as a space and `table.column`, with zero-based positions.
 pub const BOOLEAN_COLUMNS: &str = "BOOLEAN columns:";
 
+/// Returns the type name, table and column of each entry in the lines of an application status text that have
+/// the form of [`BOOLEAN_COLUMNS`].
+pub fn typed_columns(text: &str) -> impl Iterator<Item = (&str, usize, usize)> {
+    let lines = text.lines().filter(|line| !line.starts_with('{'));
+    lines.filter_map(|line| line.split_once(" columns:")).flat_map(|(name, entries)| {
+        let entries = entries.split(' ').filter_map(|entry| entry.split_once('.'));
+        entries.filter_map(move |(table, column)| Some((name, table.parse().ok()?, column.parse().ok()?)))
+    })
+}
+
+/// Returns the notices in an application status text. Each is a JSON object on its own line.
+pub fn notices(text: &str) -> impl Iterator<Item = &str> {
+    text.lines().filter(|line| line.starts_with('{'))
+}
+
 mod present {
     pub(super) const STATUS_TEXT: u8 = 0x20;
     pub(super) const EXCEPTION: u8 = 0x40;
@@ -185,6 +200,13 @@ pub fn end_success(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16) {
     head[..4].copy_from_slice(&(length as i32).to_be_bytes());
     head[5..13].copy_from_slice(&handle.to_be_bytes());
     head[20..].copy_from_slice(&tables.to_be_bytes());
+}
+
+/// Completes a frame like [`end_success`], and adds an application status text.
+pub fn end_success_with_text(out: &mut Vec<u8>, start: usize, handle: i64, tables: u16, text: &str) {
+    let frame = out.split_off(start);
+    let tables = Tables { count: tables, bytes: &frame[SUCCESS_HEAD.len()..] };
+    Response { app_status_text: Some(text), ..Response::success(handle, tables) }.write(out);
 }
 
 /// Appends a failure as a frame.

@@ -1,7 +1,7 @@
 //! Compares DDL with a catalog, to detect ad hoc DDL that changes nothing and to explain conflicts.
 
 use super::{
-    DdlError,
+    DdlError, Dialect, Input,
     check::{self, AnyView, Builder},
     read,
     render::{procedure_text, query_view_text, role_text, table_text, task_text, topic_text},
@@ -17,9 +17,19 @@ use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 /// # Errors
 ///
 /// Fails if the text is not valid DDL or refers to an unknown object.
-pub fn difference(catalog: &Catalog, text: &str) -> Result<Option<String>, DdlError> {
-    let builder = Builder::new(catalog.clone());
+pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<Option<String>, DdlError> {
+    use Statement::{CreateIndex, CreateQueryView, CreateTable, CreateView};
+    let (builder, text) = (Builder::new(catalog.clone()), text.into());
     for statement in &read::script(text, false)?.0 {
+        // In PostgreSQL, it is an error to create an object again, even with the same definition.
+        let remedy = match statement {
+            CreateTable(_) | CreateIndex(_) => Some("to keep an existing object, add IF NOT EXISTS"),
+            CreateView(_) | CreateQueryView(_) => Some("to change an existing view, add OR REPLACE"),
+            _ => None,
+        };
+        if let Some(remedy) = remedy.filter(|_| text.dialect == Dialect::PostgreSql) {
+            return Ok(Some(remedy.to_owned()));
+        }
         let difference = diff_statement(catalog, &builder, statement)?;
         if difference.is_some() {
             return Ok(difference);
@@ -37,15 +47,7 @@ fn diff_statement(
         Statement::CreateTable(create) => {
             // Use an empty catalog, because the key names would collide with those of the existing table.
             let (declared, _) = Builder::new(Catalog::default()).table(create)?;
-            // CREATE TABLE does not specify partitioning or indexes, so ignore them.
-            let normalize = |existing: &TableDef| TableDef {
-                kind: declared.kind.clone(),
-                partition_column: None,
-                indexes: Vec::new(),
-                expression_indexes: Vec::new(),
-                ..existing.clone()
-            };
-            diff_table(catalog, &create.name, &declared, normalize)
+            diff_table(catalog, &create.name, &declared, |existing| as_created(existing, &declared))
         }
         Statement::PartitionTable { table, column } => {
             let table = catalog.table(builder.find(table, "table")?);
@@ -112,7 +114,20 @@ fn diff_statement(
             Some(format!("the statement alters table {}", table.name))
         }
         Statement::Drop(drop) => diff_drop(catalog, drop)?,
+        Statement::Conditional(precondition, _) if !precondition.holds(catalog) => None,
+        Statement::Conditional(..) | Statement::ReplaceView(..) => Some("choose another name".to_owned()),
     })
+}
+
+/// Removes the partitioning and indexes of a table, which CREATE TABLE does not specify.
+fn as_created(existing: &TableDef, declared: &TableDef) -> TableDef {
+    TableDef {
+        kind: declared.kind.clone(),
+        partition_column: None,
+        indexes: Vec::new(),
+        expression_indexes: Vec::new(),
+        ..existing.clone()
+    }
 }
 
 /// Compares a declared table with the existing table of the same name. `normalize` is applied to the existing

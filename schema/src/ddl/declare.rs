@@ -95,7 +95,7 @@ pub fn declare_except(
             Some(index) if matches!(table.kind, TableKind::Table(_)) => {
                 let earlier = known.get(&table_key(table)).and_then(|text| super::parse(text).ok());
                 if let Some(earlier) = earlier.as_ref().and_then(|earlier| earlier.tables.first())
-                    && let [Statement::CreateTable(present), ..] = &slots[index][..]
+                    && let [Statement::CreateTable(present), ..] = &mut slots[index][..]
                     && let [Statement::CreateTable(new), ..] = &mut statements[..]
                 {
                     keep_alterations(present, (earlier, table), new);
@@ -183,7 +183,15 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
 
 /// Keeps the stored definitions of columns and of the TTL if their declarations did not change. They may have
 /// been altered at run time, and reverting to a shorter TTL would delete rows.
-fn keep_alterations(present: &CreateTable, (earlier, now): (&TableDef, &TableDef), new: &mut CreateTable) {
+fn keep_alterations(
+    present: &mut CreateTable,
+    (earlier, now): (&TableDef, &TableDef),
+    new: &mut CreateTable,
+) {
+    // Keep only the CHECK constraints that were added at run time. The declaration supplies the others.
+    present
+        .checks
+        .retain(|check| !earlier.checks.iter().any(|it| check.is_named(&it.name) && check.sql == it.sql));
     let ttl = |table: &TableDef| {
         table.ttl.clone().map(|ttl| (table.columns[ttl.column].name.clone(), Ttl { column: 0, ..ttl }))
     };
@@ -240,6 +248,13 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
         let is_hidden = |known: &Column| known.hidden;
         let index = if column.hidden { None } else { new.columns.iter().position(is_hidden) };
         new.columns.insert(index.unwrap_or(new.columns.len()), column);
+    }
+    for mut check in old.checks {
+        if new.checks.iter().all(|known| known.sql != check.sql) {
+            // The declaration may use the same name for another condition.
+            check.name.take_if(|name| new.checks.iter().any(|known| known.is_named(&name.text)));
+            new.checks.push(check);
+        }
     }
     let names = |key: &super::statement::Key| key.name.as_ref().map(|name| name.text.clone());
     for key in old.keys {

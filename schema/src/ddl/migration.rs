@@ -3,7 +3,8 @@
 //! Objects are matched by name, so a rename is treated as a drop and a create.
 
 use super::render::{
-    column_text, index_texts, key_texts, non_table_objects, table_text, table_text_with_indexes, ttl_text,
+    column_text, constraint_texts, index_texts, non_table_objects, table_text, table_text_with_indexes,
+    ttl_text,
 };
 use crate::catalog::{Catalog, ColumnDef, TableDef, TableKind};
 
@@ -124,7 +125,7 @@ impl Plan<'_> {
     }
 
     fn alter(&mut self, old: &TableDef, new: &TableDef) {
-        let (indexes, keys) = ([old, new].map(index_texts), [old, new].map(key_texts));
+        let (indexes, keys) = ([old, new].map(index_texts), [old, new].map(constraint_texts));
         let alter = format!("ALTER TABLE {}", new.name);
         for ([before, after], kind) in [(&indexes, "index"), (&keys, "constraint")] {
             for (name, _) in before.iter().filter(|existing| !after.contains(existing)) {

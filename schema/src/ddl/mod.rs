@@ -38,6 +38,27 @@ use statement::{DropKind, Name, Statement};
 /// rebuilds the whole catalog.
 const ALTERED_BYTES_MAX: usize = 256 << 20;
 
+/// The meaning of DDL where VoltDB and PostgreSQL differ. Schema files and stored catalogs use VoltDB's.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Dialect {
+    #[default]
+    VoltDb,
+    PostgreSql,
+}
+
+/// DDL for a running server. A plain string converts to DDL in VoltDB's dialect.
+#[derive(Clone, Copy, Debug)]
+pub struct Input<'a> {
+    pub text: &'a str,
+    pub dialect: Dialect,
+}
+
+impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Input<'a> {
+    fn from(text: &'a T) -> Input<'a> {
+        Input { text: text.as_ref(), dialect: Dialect::VoltDb }
+    }
+}
+
 /// Parses a complete schema, including one stored by an earlier version with the old comment syntax.
 ///
 /// Use [`extend`] for new input: it returns warnings and accepts only the current comment syntax.
@@ -58,7 +79,7 @@ fn check_alter_count<'a>(
     statements: impl IntoIterator<Item = &'a Statement>,
 ) -> Result<(), DdlError> {
     let count =
-        statements.into_iter().filter(|statement| matches!(statement, Statement::AlterTable(_))).count();
+        statements.into_iter().filter(|it| matches!(it.unconditional(), Statement::AlterTable(_))).count();
     if count == 0 {
         return Ok(());
     }
@@ -143,10 +164,11 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
 ///
 /// Fails if the DDL is invalid, modifies a system table, or makes the schema larger than [`DDL_BYTES_MAX`].
 /// The catalog is then unchanged.
-pub fn change(catalog: &mut Catalog, text: &str) -> Result<Vec<DdlWarning>, DdlError> {
-    let (statements, mut warnings) = read::script(text, false)?;
-    check_alter_count(catalog, text, &statements)?;
-    let mut builder = check::Builder::for_schema_change(catalog.clone());
+pub fn change<'a>(catalog: &mut Catalog, input: impl Into<Input<'a>>) -> Result<Vec<DdlWarning>, DdlError> {
+    let input = input.into();
+    let (statements, mut warnings) = read::script(input, false)?;
+    check_alter_count(catalog, input.text, &statements)?;
+    let mut builder = check::Builder::for_schema_change(catalog.clone(), input.dialect);
     for statement in &statements {
         if let Some(name) = target_name(statement).filter(|name| name.text.starts_with(INTERNAL_PREFIX)) {
             let message =
@@ -181,7 +203,8 @@ pub fn warnings(text: &str) -> Vec<DdlWarning> {
 
 /// Returns the uppercase names of the topics that `text` drops, directly or by dropping their streams.
 /// Includes topics that it then recreates.
-pub fn dropped_topics(catalog: &Catalog, text: &str) -> Vec<String> {
+pub fn dropped_topics<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Vec<String> {
+    let text = text.into();
     let [topics, streams] = [DropKind::Topic, DropKind::Stream].map(|kind| {
         names_in(text, |statement| match statement {
             Statement::Drop(drop) if drop.kind == kind => Some(drop.name),
@@ -198,13 +221,13 @@ pub fn dropped_topics(catalog: &Catalog, text: &str) -> Vec<String> {
 
 /// Returns the uppercase names of the topics that `text` creates.
 pub fn created_topics(text: &str) -> Vec<String> {
-    names_in(text, |statement| match statement {
+    names_in(text.into(), |statement| match statement {
         Statement::CreateTopic(create) => Some(create.name),
         _ => None,
     })
 }
 
-fn names_in(text: &str, name_of: impl Fn(Statement) -> Option<Name>) -> Vec<String> {
+fn names_in(text: Input<'_>, name_of: impl Fn(Statement) -> Option<Name>) -> Vec<String> {
     let statements = read::script(text, false).map(|(statements, _)| statements).unwrap_or_default();
     statements.into_iter().filter_map(name_of).map(|name| name.text.to_ascii_uppercase()).collect()
 }
@@ -212,6 +235,7 @@ fn names_in(text: &str, name_of: impl Fn(Statement) -> Option<Name>) -> Vec<Stri
 /// Returns the name of the table, stream or view that a statement creates or modifies.
 fn target_name(statement: &Statement) -> Option<&Name> {
     match statement {
+        Statement::Conditional(_, inner) | Statement::ReplaceView(_, inner) => target_name(inner),
         Statement::CreateTable(create) => Some(&create.name),
         Statement::CreateStream(create) => Some(&create.name),
         Statement::CreateView(create) => Some(&create.name),

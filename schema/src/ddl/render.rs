@@ -46,7 +46,8 @@ pub fn pack_text(pack: &PackDef) -> String {
     render_to_string(|out| write_pack(out, pack))
 }
 
-pub(super) fn procedure_text(catalog: &Catalog, procedure: &ProcedureDecl) -> String {
+/// Renders the CREATE PROCEDURE statement of a procedure.
+pub fn procedure_text(catalog: &Catalog, procedure: &ProcedureDecl) -> String {
     render_to_string(|out| write_procedure(out, catalog, procedure))
 }
 
@@ -74,7 +75,8 @@ fn write_catalog(out: &mut String, catalog: &Catalog) -> fmt::Result {
 pub(super) fn query_view_text(view: &QueryView) -> String {
     let columns =
         if view.columns.is_empty() { String::new() } else { format!(" ({})", view.columns.join(", ")) };
-    format!("CREATE VIRTUAL VIEW {}{columns} AS {};\n", view.name, view.sql)
+    let dialect = if view.dialect == super::Dialect::PostgreSql { " USING POSTGRESQL" } else { "" };
+    format!("CREATE VIRTUAL VIEW {}{columns}{dialect} AS {};\n", view.name, view.sql)
 }
 
 pub(super) fn role_text(role: &RoleDef) -> String {
@@ -110,6 +112,9 @@ fn write_any_table(out: &mut String, catalog: &Catalog, table: &TableDef) -> fmt
 fn write_procedure(out: &mut String, catalog: &Catalog, procedure: &ProcedureDecl) -> fmt::Result {
     out.write_str(if procedure.directed { "CREATE DIRECTED PROCEDURE " } else { "CREATE PROCEDURE " })?;
     out.write_str(&procedure.name)?;
+    if let Some(plpgsql) = &procedure.plpgsql {
+        write!(out, "{} LANGUAGE plpgsql", plpgsql.parameter_list)?;
+    }
     if let Some(clause) = &procedure.partition {
         let table = catalog.table(clause.table);
         let column = &table.columns[clause.column].name;
@@ -160,21 +165,37 @@ pub fn public_statements(catalog: &Catalog) -> Vec<String> {
     tables.map(|table| table_text_with_indexes(catalog, table)).chain(others.map(|(_, text)| text)).collect()
 }
 
-/// Returns the key constraints and the TIERED and TTL clauses of a table.
+/// Returns the constraints and the TIERED and TTL clauses of a table.
 pub fn table_clauses(table: &TableDef) -> Vec<String> {
     let tiered = table.tiered.then(|| "TIERED".to_owned());
-    key_texts(table).into_iter().map(|(_, text)| text).chain(tiered).chain(ttl_text(table)).collect()
+    constraint_texts(table).into_iter().map(|(_, text)| text).chain(tiered).chain(ttl_text(table)).collect()
 }
 
-/// Returns the name and constraint clause of each key.
-pub(super) fn key_texts(table: &TableDef) -> Vec<(String, String)> {
+/// Returns the name and clause of each constraint.
+pub(super) fn constraint_texts(table: &TableDef) -> Vec<(String, String)> {
     let keys = table.primary_key.iter().map(|key| ("PRIMARY KEY", key));
     let uniques = table.uniques.iter().map(|key| {
         (if lacks_partition_column(table, &key.columns) { "ASSUMEUNIQUE" } else { "UNIQUE" }, key)
     });
-    let text =
-        |kind, key: &KeyDef| format!("CONSTRAINT {} {kind} ({})", key.name, names(table, &key.columns));
-    keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).collect()
+    let text = |kind, key: &KeyDef| {
+        format!(
+            "CONSTRAINT {} {kind}{} ({})",
+            key.name,
+            nulls(key.nulls_distinct),
+            names(table, &key.columns)
+        )
+    };
+    let checks = table.checks.iter();
+    let checks = checks.map(|it| (it.name.clone(), format!("CONSTRAINT {} CHECK ({})", it.name, it.sql)));
+    keys.chain(uniques).map(|(kind, key)| (key.name.clone(), text(kind, key))).chain(checks).collect()
+}
+
+fn nulls(are_distinct: bool) -> &'static str {
+    if are_distinct { " NULLS DISTINCT" } else { "" }
+}
+
+fn spelled(name: &str, spelling: Option<&str>) -> String {
+    spelling.map_or_else(|| name.to_owned(), |spelling| format!("{name} SPELLED \"{spelling}\""))
 }
 
 pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
@@ -194,9 +215,9 @@ pub(super) fn column_text(column: &ColumnDef) -> String {
 }
 
 fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
-    write!(out, "CREATE TABLE {} (", table.name)?;
+    write!(out, "CREATE TABLE {} (", spelled(&table.name, table.spelling.as_deref()))?;
     write_columns(out, &table.columns)?;
-    key_texts(table).iter().try_for_each(|(_, key)| write!(out, ", {key}"))?;
+    constraint_texts(table).iter().try_for_each(|(_, key)| write!(out, ", {key}"))?;
     out.write_char(')')?;
     write_optional(out, " ", table.tiered.then_some("TIERED"))?;
     write_optional(out, " ", ttl_text(table).as_deref())?;
@@ -209,7 +230,8 @@ fn write_table(out: &mut String, table: &TableDef) -> fmt::Result {
 
 fn write_columns(out: &mut String, columns: &[ColumnDef]) -> fmt::Result {
     for (position, column) in columns.iter().enumerate() {
-        write!(out, "{}{} {}", separator(position), column.name, column.column_type)?;
+        let name = spelled(&column.name, column.spelling.as_deref());
+        write!(out, "{}{name} {}", separator(position), column.declared_type())?;
         if column.default_now {
             out.write_str(" DEFAULT NOW")?;
         } else if column.default != Value::Null {
@@ -270,6 +292,7 @@ fn write_stream(out: &mut String, stream: &TableDef, key: &[usize], topic: Optio
     }
     out.write_str(" (")?;
     write_columns(out, &stream.columns)?;
+    constraint_texts(stream).iter().try_for_each(|(_, check)| write!(out, ", {check}"))?;
     out.write_str(");\n")
 }
 
@@ -369,7 +392,7 @@ pub(super) fn index_texts(table: &TableDef) -> Vec<(String, String)> {
             None => statement(
                 &index.name,
                 index.unique.then_some(&index.columns),
-                &format!("({})", names(table, &index.columns)),
+                &format!("({}){}", names(table, &index.columns), nulls(index.nulls_distinct)),
             ),
         }
     });

@@ -1,9 +1,10 @@
 //! The DDL syntax tree. Names are not yet resolved, and statements are not yet validated.
 
-use super::{DdlError, Position};
+use super::{DdlError, Dialect, Position};
 use crate::{
     catalog::CompareOp,
     expression::Function,
+    refinement::{DeclaredType, Refinement},
     task::{ErrorAction, Schedule, TaskScope},
     types::Type,
     value::ArithmeticOp,
@@ -18,27 +19,94 @@ pub(super) struct Name {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Statement {
     CreateTable(CreateTable),
-    PartitionTable { table: Name, column: Name },
+    PartitionTable {
+        table: Name,
+        column: Name,
+    },
     CreateIndex(CreateIndex),
     CreateStream(CreateStream),
     CreateView(CreateView),
     CreateQueryView(CreateQueryView),
     CreateTopic(CreateTopic),
     CreateProcedure(CreateProcedure),
-    PartitionProcedure { name: Name, partition: PartitionOn },
+    PartitionProcedure {
+        name: Name,
+        partition: PartitionOn,
+    },
     CreateTask(CreateTask),
     AlterTask(AlterTask),
     CreateRole(CreateRole),
     CreatePack(CreatePack),
     AlterTable(AlterTable),
     Drop(Drop),
+    /// A statement with `IF [NOT] EXISTS`, which is skipped unless the precondition holds.
+    Conditional(Precondition, Box<Statement>),
+    /// `CREATE OR REPLACE VIEW`: the name of the view and its `CREATE` statement.
+    ReplaceView(Name, Box<Statement>),
+}
+
+impl Statement {
+    /// Returns the statement without `IF [NOT] EXISTS` and `OR REPLACE`.
+    pub(super) fn unconditional(&self) -> &Statement {
+        match self {
+            Statement::Conditional(_, inner) | Statement::ReplaceView(_, inner) => inner.unconditional(),
+            other => other,
+        }
+    }
+
+    pub(super) fn only_if(self, precondition: Option<Precondition>) -> Statement {
+        match precondition {
+            Some(precondition) => Statement::Conditional(precondition, Box::new(self)),
+            None => self,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Precondition {
+    pub(super) kind: ObjectKind,
+    pub(super) name: Name,
+    pub(super) must_exist: bool,
+}
+
+/// The kind of object that a precondition tests. Columns and constraints hold the name of their table.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum ObjectKind {
+    Relation,
+    Index,
+    Column(Name),
+    Constraint(Name),
+}
+
+/// The constraints of a column list or of `ALTER TABLE … ADD`.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Constraints {
+    pub(super) keys: Vec<Key>,
+    pub(super) checks: Vec<Check>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Check {
+    pub(super) name: Option<Name>,
+    pub(super) sql: String,
+    pub(super) at: Position,
+    /// Whether the statement was sent to a running server instead of read from a schema file.
+    pub(super) is_live: bool,
+}
+
+impl Check {
+    pub(super) fn is_named(&self, name: &str) -> bool {
+        self.name.as_ref().is_some_and(|own| own.text == name)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct CreateTable {
     pub(super) name: Name,
     pub(super) columns: Vec<Column>,
+    pub(super) spelling: Option<String>,
     pub(super) keys: Vec<Key>,
+    pub(super) checks: Vec<Check>,
     pub(super) ttl: Option<TtlClause>,
     pub(super) tiered: bool,
     /// Whether the statement has the unsupported `MIGRATE TO` clause.
@@ -48,7 +116,10 @@ pub(super) struct CreateTable {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Column {
     pub(super) name: Name,
+    /// `SPELLED "Name"`, a Tollgate extension.
+    pub(super) spelling: Option<String>,
     pub(super) column_type: Type,
+    pub(super) refinement: Option<Refinement>,
     pub(super) nullable: bool,
     pub(super) default: Option<Default>,
     /// `HIDDEN`, a Tollgate extension.
@@ -62,7 +133,11 @@ pub(super) struct Column {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Default {
     Literal(Literal),
+    /// A literal in PostgreSQL's input format, with the type that it is cast to.
+    PostgreSql(Literal, Option<DeclaredType>),
     Now(Position),
+    /// `CURRENT_DATE`.
+    Today(Position),
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -92,6 +167,9 @@ pub(super) enum KeyKind {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Key {
     pub(super) kind: KeyKind,
+    pub(super) nulls_distinct: bool,
+    /// Determines the name of an unnamed key.
+    pub(super) dialect: Dialect,
     pub(super) name: Option<Name>,
     pub(super) columns: Vec<Name>,
     pub(super) at: Position,
@@ -117,6 +195,7 @@ pub(super) struct CreateIndex {
     pub(super) expressions: Option<IndexExpressions>,
     /// The kind of uniqueness, or `None` for a non-unique index.
     pub(super) unique: Option<KeyKind>,
+    pub(super) nulls_distinct: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -137,6 +216,7 @@ pub(super) struct CreateQueryView {
     pub(super) sql: String,
     /// The reason the view cannot be materialized, or `None` if it was declared VIRTUAL.
     pub(super) reason: Option<DdlError>,
+    pub(super) dialect: Dialect,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -170,6 +250,7 @@ pub(super) struct CreateStream {
     pub(super) name: Name,
     pub(super) partition_column: Option<Name>,
     pub(super) topic: Option<ExportTopic>,
+    pub(super) checks: Vec<Check>,
     pub(super) columns: Vec<Column>,
 }
 
@@ -192,6 +273,7 @@ pub(super) struct CreateView {
     /// The WHERE conditions, combined with AND.
     pub(super) filter: Vec<Expr>,
     pub(super) groups: Vec<Expr>,
+    pub(super) dialect: Dialect,
     /// Whether the statement was sent to a running server instead of read from a schema file.
     pub(super) is_live: bool,
     /// The original text of the SELECT statement.
@@ -326,6 +408,9 @@ pub(super) struct CreateProcedure {
     pub(super) allow: Vec<String>,
     pub(super) class: Option<String>,
     pub(super) sql: Option<String>,
+    pub(super) plpgsql: Option<crate::plpgsql::Plpgsql>,
+    /// `OR REPLACE`.
+    pub(super) replaces: bool,
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -375,6 +460,8 @@ impl DropKind {
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Drop {
     pub(super) kind: DropKind,
+    /// The parameter list after the name of a procedure.
+    pub(super) signature: Option<crate::plpgsql::Plpgsql>,
     pub(super) name: Name,
     pub(super) if_exists: bool,
     pub(super) cascade: bool,
@@ -392,14 +479,16 @@ pub(super) struct AlterTable {
 pub(super) enum TableChange {
     AddColumn {
         column: Column,
-        /// The column's inline key constraints.
-        keys: Vec<Key>,
+        /// The column's inline constraints.
+        constraints: Constraints,
         /// The column to insert before. By default, the new column follows the last visible one.
         before: Option<Name>,
     },
     DropColumn(Name),
     /// Replaces a column's type, default and nullability.
     AlterColumn(Column),
+    /// PostgreSQL's `ALTER COLUMN … TYPE`, which keeps the default and nullability.
+    SetType(Name, DeclaredType),
     SetDefault {
         column: Name,
         default: Option<Default>,
@@ -412,12 +501,10 @@ pub(super) enum TableChange {
         column: Name,
         nullable: bool,
     },
-    AddKey(Key),
-    /// Drops the named key, or the primary key if `None`.
-    DropKey(Option<Name>),
+    AddConstraints(Constraints),
+    /// Drops the named constraint, or the primary key if `None`.
+    DropConstraint(Option<Name>),
     /// Sets the TTL, or removes it if `None`.
     SetTtl(Option<TtlClause>),
     SetTiered(bool),
-    /// No change, because the statement adds an unsupported constraint.
-    Nothing,
 }

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::{Token, Word};
 
-use super::{DdlError, DdlWarning, Position, statement::Name};
+use super::{DdlError, DdlWarning, Dialect, Position, statement::Name};
 use crate::lexer::{Lexer, Locator};
 
 /// The maximum size of the DDL in one script, in bytes.
@@ -32,6 +32,7 @@ pub(super) struct Tokens<'a> {
     copied_bytes: usize,
     /// Whether the DDL was sent to a running server, rather than read from a schema file or a stored catalog.
     pub(super) is_live: bool,
+    pub(super) dialect: Dialect,
     /// The last construct that a materialized view would evaluate differently from a query.
     pub(super) query_mismatch: Option<DdlError>,
 }
@@ -54,6 +55,7 @@ impl<'a> Tokens<'a> {
             warnings: Vec::new(),
             copied_bytes: 0,
             is_live: false,
+            dialect: Dialect::VoltDb,
             query_mismatch: None,
         })
     }
@@ -70,6 +72,11 @@ impl<'a> Tokens<'a> {
         Ok(())
     }
 
+    pub(super) fn is_postgresql(&self) -> bool {
+        self.dialect == Dialect::PostgreSql
+    }
+
+    /// Reports a clause that is not applied as written. In PostgreSQL's dialect, this fails the script.
     pub(super) fn warn(&mut self, at: Position, message: String) {
         self.warnings.push(DdlWarning { at, message });
     }
@@ -191,6 +198,42 @@ impl<'a> Tokens<'a> {
         is_next
     }
 
+    /// Consumes a sequence of keywords, or nothing if they do not all match.
+    pub(super) fn accept_words(&mut self, words: &[&str]) -> bool {
+        let start = self.next;
+        let is_next = words.iter().all(|word| self.accept_word(word));
+        if !is_next {
+            self.next = start;
+        }
+        is_next
+    }
+
+    /// Consumes `schema.`, which may be quoted.
+    pub(super) fn accept_schema(&mut self, schema: &str) -> bool {
+        let is_next = matches!(self.peek(), Token::Word(word) if word.value.eq_ignore_ascii_case(schema))
+            && *self.peek_second() == Token::Period;
+        self.next += 2 * usize::from(is_next);
+        is_next
+    }
+
+    /// Parses a table or column name. Also returns its spelling, if it is not folded to lower case for
+    /// PostgreSQL clients.
+    pub(super) fn spelled_name(&mut self, description: &str) -> Result<(Name, Option<String>), DdlError> {
+        let name = self.name(description)?;
+        if !self.accept_word("SPELLED") {
+            let spelling = mixed_case(&self.tokens[self.next - 1].token).filter(|_| self.is_postgresql());
+            return Ok((name, spelling.cloned()));
+        }
+        let spelling = self.name_as_written(description)?;
+        if !spelling.text.eq_ignore_ascii_case(&name.text) {
+            return Err(DdlError::at(
+                spelling.at,
+                format!("SPELLED can change only the case of {}", name.text),
+            ));
+        }
+        Ok((name, Some(spelling.text)))
+    }
+
     pub(super) fn accept(&mut self, token: &Token) -> bool {
         let is_next = self.peek() == token;
         if is_next {
@@ -209,6 +252,9 @@ impl<'a> Tokens<'a> {
 
     /// Parses an identifier and folds it to upper case.
     pub(super) fn name(&mut self, description: &str) -> Result<Name, DdlError> {
+        if self.is_postgresql() {
+            self.accept_schema("public");
+        }
         let source = self.name_as_written(description)?;
         Ok(Name { text: source.text.to_ascii_uppercase(), at: source.at })
     }
@@ -323,6 +369,12 @@ pub(super) fn check_name(text: &str) -> Result<(), String> {
              start with a digit"
         )),
     }
+}
+
+/// Returns the name in a quoted identifier that has uppercase letters.
+pub(super) fn mixed_case(token: &Token) -> Option<&String> {
+    let Token::Word(Word { value, quote_style: Some(_), .. }) = token else { return None };
+    value.contains(char::is_uppercase).then_some(value)
 }
 
 /// Returns whether `token` is the keyword `wanted`. Quoted identifiers never match.

@@ -8,6 +8,8 @@ use crate::types::{Type, VALUE_BYTES_MAX};
 pub enum ConvertError {
     #[error("{value} is out of range for {wanted}")]
     OutOfRange { value: String, wanted: Type },
+    #[error("{value} is out of range for {refinement}")]
+    Overflow { value: String, refinement: crate::refinement::Refinement },
     #[error("cannot convert '{value}' to {wanted}")]
     Malformed { value: String, wanted: Type },
     #[error("cannot convert '{value}' to TIMESTAMP: expected YYYY-MM-DD[ hh:mm:ss[.ffffff]]")]

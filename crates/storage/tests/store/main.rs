@@ -17,4 +17,5 @@ mod prepared_changes;
 mod random_ddl;
 mod random_work;
 mod tiered;
+mod validation;
 mod view_expressions;

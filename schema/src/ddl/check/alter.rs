@@ -5,12 +5,18 @@
 
 use super::{
     super::{
-        DdlError, read, render,
-        statement::{AlterTable, Column, CreateTable, Key, KeyKind, Name, Statement, TableChange},
+        DdlError, Dialect, read, render,
+        statement::{
+            AlterTable, Column, Constraints, CreateTable, Key, KeyKind, Name, Statement, TableChange,
+        },
     },
-    Builder, find_column,
+    Builder, constraints, find_column,
 };
-use crate::catalog::{Catalog, TableDef, TableKind};
+use crate::{
+    catalog::{Catalog, TableDef, TableKind},
+    refinement::DeclaredType,
+    types::Type,
+};
 
 impl Builder {
     pub(super) fn alter_table(&mut self, alter: &AlterTable) -> Result<(), DdlError> {
@@ -19,6 +25,12 @@ impl Builder {
         if !matches!(table.kind, TableKind::Table(_)) {
             let message = format!("cannot alter {}: it is a {}, not a table", table.name, table.kind_word());
             return Err(DdlError::at(alter.name.at, message));
+        }
+        if let TableChange::SetNullable { column, nullable: true } = &alter.change
+            && let (Dialect::PostgreSql, Some(key)) = (self.dialect, &table.primary_key)
+            && key.columns.contains(&find_column(table, column)?)
+        {
+            return Err(DdlError::at(column.at, format!("column {} is in the primary key", column.text)));
         }
         let mut statements = read::statements(&render(&self.catalog))?;
         let create = statements.iter_mut().find_map(|statement| match statement {
@@ -35,6 +47,9 @@ impl Builder {
             let message =
                 format!("cannot drop TTL column {column}; run ALTER TABLE {} DROP TTL first", table.name);
             return Err(DdlError::at(alter.name.at, message));
+        }
+        if let TableChange::AddColumn { column, .. } = &alter.change {
+            self.warn_about_numeric(column);
         }
         self.rebuild_catalog(&statements, alter)
     }
@@ -56,7 +71,11 @@ impl Builder {
             }
         }
         self.assumed_unique = std::mem::take(&mut builder.assumed_unique);
-        self.catalog = builder.finish();
+        // Keep the source positions of procedures, which are compiled after the whole script is applied.
+        let mut before = std::mem::replace(&mut self.catalog, builder.finish()).procedures.into_iter();
+        for procedure in &mut self.catalog.procedures {
+            procedure.plpgsql = before.find(|old| old.name == procedure.name).and_then(|old| old.plpgsql);
+        }
         Ok(())
     }
 }
@@ -81,7 +100,7 @@ fn apply(
     has_rows: bool,
 ) -> Result<(), DdlError> {
     match &alter.change {
-        TableChange::AddColumn { column, keys, before } => {
+        TableChange::AddColumn { column, constraints, before } => {
             let insert_at = match before {
                 Some(before) => find_column(table, before)?,
                 None => table.visible().len(),
@@ -96,18 +115,25 @@ fn apply(
                 return Err(DdlError::at(column.name.at, message));
             }
             create.columns.insert(insert_at, Column { added, ..column.clone() });
-            create.keys.extend(keys.iter().cloned());
+            add_constraints(create, table, constraints)?;
         }
         TableChange::DropColumn(name) => {
             let column = find_column(table, name)?;
             create.columns.remove(column);
+            // As in PostgreSQL, the CHECK constraints on a column are dropped with it.
+            for dropped in table.checks.iter().filter(|check| check.columns(table).contains(&column)) {
+                create.checks.retain(|check| !check.is_named(&dropped.name));
+            }
         }
         TableChange::AlterColumn(column) => {
             let before = column_mut(create, table, &column.name)?;
             // Redefining a column must not remove its masking by accident.
             let personal = before.personal || column.personal;
-            *before = Column { personal, hidden: before.hidden, added: before.added, ..column.clone() };
+            let spelling = column.spelling.clone().or(before.spelling.take());
+            *before =
+                Column { personal, spelling, hidden: before.hidden, added: before.added, ..column.clone() };
         }
+        TableChange::SetType(name, to) => set_type(column_mut(create, table, name)?, name, *to)?,
         TableChange::SetDefault { column, default } => {
             column_mut(create, table, column)?.default = default.clone();
         }
@@ -117,8 +143,11 @@ fn apply(
         TableChange::SetNullable { column, nullable } => {
             column_mut(create, table, column)?.nullable = *nullable;
         }
-        TableChange::AddKey(key) => create.keys.push(key.clone()),
-        TableChange::DropKey(name) => {
+        TableChange::AddConstraints(constraints) => add_constraints(create, table, constraints)?,
+        TableChange::DropConstraint(Some(name)) if table.checks.iter().any(|it| it.name == name.text) => {
+            create.checks.retain(|check| !check.is_named(&name.text));
+        }
+        TableChange::DropConstraint(name) => {
             let position = create.keys.iter().position(|key| is_key(key, name.as_ref()));
             let Some(position) = position else {
                 let key_label =
@@ -129,8 +158,30 @@ fn apply(
         }
         TableChange::SetTtl(clause) => create.ttl = clause.clone(),
         TableChange::SetTiered(tiered) => create.tiered = *tiered,
-        TableChange::Nothing => {}
     }
+    Ok(())
+}
+
+fn add_constraints(create: &mut CreateTable, table: &TableDef, added: &Constraints) -> Result<(), DdlError> {
+    let mut key_names = added.keys.iter().flat_map(|key| &key.name);
+    if let Some(name) = key_names.find(|name| create.checks.iter().any(|check| check.is_named(&name.text))) {
+        return Err(constraints::duplicate(table, &name.text, name.at));
+    }
+    create.keys.extend_from_slice(&added.keys);
+    create.checks.extend_from_slice(&added.checks);
+    Ok(())
+}
+
+/// Changes a column's type within its family, where stored values convert as they do in PostgreSQL.
+fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), DdlError> {
+    let from = DeclaredType { storage: column.column_type, refinement: column.refinement };
+    let float_to_decimal = (from.storage, to.storage) == (Type::Float, Type::Decimal);
+    if !from.is_same_family(to) || float_to_decimal {
+        let message =
+            format!("changing {from} to {to} is not supported; add a column and fill it with UPDATE");
+        return Err(DdlError::at(name.at, message));
+    }
+    (column.column_type, column.refinement) = (to.storage, to.refinement);
     Ok(())
 }
 

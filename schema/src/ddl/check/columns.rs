@@ -8,8 +8,9 @@ use super::super::{
 };
 use crate::{
     catalog::{ColumnDef, KeyDef, TableDef},
+    refinement::{DeclaredType, Refinement},
     types::Type,
-    value::{Decimal, Value, convert},
+    value::{Decimal, Value, convert, decode_hex, timestamp::ParsedTimestamp},
 };
 
 /// The maximum number of columns in a table or view, as in VoltDB.
@@ -52,23 +53,30 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
 }
 
 pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, DdlError> {
+    let declared = DeclaredType { storage: column.column_type, refinement: column.refinement };
     let (default, default_now) = match &column.default {
         None => (Value::Null, false),
-        Some(Default::Now(at)) if column.column_type != Type::Timestamp => {
-            let message = format!(
-                "DEFAULT NOW requires a TIMESTAMP column, but {} is {}",
-                column.name.text, column.column_type
-            );
+        Some(Default::Now(at)) if !declared.is_same_family(Type::Timestamp.into()) => {
+            let message =
+                format!("DEFAULT NOW requires a TIMESTAMP column, but {} is {}", column.name.text, declared);
             return Err(DdlError::at(*at, message));
         }
-        Some(Default::Now(_)) => (Value::Null, true),
-        Some(Default::Literal(literal)) => {
+        Some(Default::Today(at)) if column.refinement != Some(Refinement::Date) => {
+            return Err(DdlError::at(*at, "DEFAULT CURRENT_DATE is not supported here; use a DATE column"));
+        }
+        Some(Default::Now(_) | Default::Today(_)) => (Value::Null, true),
+        Some(default @ (Default::Literal(literal) | Default::PostgreSql(literal, _))) => {
             let is_flag = column.column_type.physical().is_integer();
             if matches!(literal.kind, LiteralKind::Boolean(_)) && !is_flag {
                 let message = format!("cannot convert BOOLEAN to {}", column.column_type);
                 return Err(DdlError::at(literal.at, message));
             }
-            let value = typed_literal(literal, column.column_type)?;
+            let value = match default {
+                Default::PostgreSql(_, cast) => postgres_literal(literal, *cast, declared)?,
+                _ => literal_value(literal)?,
+            };
+            let value =
+                declared.assign(&value).map_err(|error| DdlError::at(literal.at, error.to_string()))?;
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
                     literal.at,
@@ -81,6 +89,8 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
     Ok(ColumnDef {
         name: column.name.text.clone(),
         column_type: column.column_type,
+        refinement: column.refinement,
+        spelling: column.spelling.clone(),
         nullable: column.nullable,
         default,
         default_now,
@@ -88,6 +98,37 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
         personal: column.personal,
         added: column.added,
     })
+}
+
+/// Converts a default in PostgreSQL's dialect. Rejects the forms that VoltDB's conversions would misread.
+fn postgres_literal(
+    literal: &Literal,
+    cast: Option<DeclaredType>,
+    column: DeclaredType,
+) -> Result<Value, DdlError> {
+    let wanted = cast.unwrap_or(column);
+    let value = match (&literal.kind, wanted.storage) {
+        (LiteralKind::Text(text), Type::Varbinary { .. }) => match text.strip_prefix("\\x") {
+            Some(digits) => decode_hex(digits).map(Value::Varbinary),
+            None => (!text.contains('\\')).then(|| Value::Varbinary(text.clone().into_bytes())),
+        },
+        (LiteralKind::Text(text), Type::Timestamp) => {
+            let date =
+                if matches!(wanted.refinement, Some(Refinement::Time(_))) { "1970-01-01 " } else { "" };
+            let has_zone = matches!(wanted.refinement, None | Some(Refinement::Timestamp(_)));
+            let parsed = ParsedTimestamp::parse(&format!("{date}{text}"));
+            parsed.filter(|it| has_zone || !it.has_zone()).map(|it| Value::Timestamp(it.utc_us()))
+        }
+        (LiteralKind::Number(digits), Type::Float) => Some(Value::Varchar(digits.clone())),
+        (LiteralKind::Number(_), _) if !wanted.is_same_family(Type::Decimal.into()) => None,
+        (LiteralKind::Boolean(_), storage) if storage != Type::Boolean => None,
+        _ => Some(literal_value(literal)?),
+    };
+    let Some(value) = value.filter(|_| wanted.is_same_family(column)) else {
+        let message = format!("invalid DEFAULT for type {column}; write a constant in its standard format");
+        return Err(DdlError::at(literal.at, message));
+    };
+    wanted.assign(&value).map_err(|error| DdlError::at(literal.at, error.to_string()))
 }
 
 /// Converts a literal to a value of type `wanted`.

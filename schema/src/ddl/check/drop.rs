@@ -17,7 +17,8 @@ use crate::{
 impl Builder {
     pub(super) fn drop(&mut self, drop: &Drop) -> Result<(), DdlError> {
         if !exists(&self.catalog, drop)? {
-            let message = format!("{} {} does not exist", drop.kind.word(), drop.name.text);
+            let types = drop.signature.as_ref().map_or("", |signature| &signature.parameter_list);
+            let message = format!("{} {}{types} does not exist", drop.kind.word(), drop.name.text);
             return if drop.if_exists { Ok(()) } else { Err(DdlError::at(drop.name.at, message)) };
         }
         let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
@@ -159,7 +160,7 @@ impl Builder {
 
     /// Removes a table and renumbers the later ones. If stored data depends on the IDs, replaces the table
     /// with a placeholder instead.
-    fn remove(&mut self, id: TableId) {
+    pub(super) fn remove(&mut self, id: TableId) {
         if self.stable_ids {
             self.catalog.tables[usize::from(id)] = TableDef::dropped(id);
             return;
@@ -191,7 +192,7 @@ pub(in super::super) fn exists(catalog: &Catalog, drop: &Drop) -> Result<bool, D
     let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
     Ok(match drop.kind {
         DropKind::Topic => catalog.topic(&drop.name.text).is_some(),
-        DropKind::Procedure => catalog.procedures.iter().any(|procedure| is_name(&procedure.name)),
+        DropKind::Procedure => catalog.procedures.iter().any(|it| super::procedure::is_dropped(it, drop)),
         DropKind::Pack => catalog.packs.iter().any(|pack| is_name(&pack.name)),
         DropKind::Task => catalog.tasks.iter().any(|task| is_name(&task.name)),
         DropKind::Role => catalog.roles.iter().any(|role| is_name(&role.name)),

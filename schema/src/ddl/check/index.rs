@@ -5,10 +5,10 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Dialect,
         statement::{CreateIndex, IndexExpressions, KeyKind},
     },
-    Builder, columns,
+    Builder, columns, constraints,
     expression::Source,
     find_column, find_columns,
 };
@@ -21,6 +21,9 @@ impl Builder {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<(), DdlError> {
         if self.catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
             let (index, view) = (&create.name.text, &create.table.text);
+            if self.dialect == Dialect::PostgreSql {
+                return Err(DdlError::at(create.name.at, format!("cannot create an index on view {view}")));
+            }
             self.warn(create.name.at, format!("index {index} is ignored: view {view} is not materialized"));
             return Ok(());
         }
@@ -62,18 +65,37 @@ impl Builder {
         }
         let columns = find_columns(table, &create.columns)?;
         let unique = create.unique.is_some() && create.expressions.is_none();
-        let index = (!columns.is_empty()).then(|| IndexDef { name: name.clone(), columns, unique });
+        constraints::check_key_types(table, &columns, create.name.at)?;
+        let nulls_distinct = unique && create.nulls_distinct;
+        let index =
+            (!columns.is_empty()).then(|| IndexDef { name: name.clone(), columns, unique, nulls_distinct });
         let Some(expressions) = &create.expressions else { return Ok((index, None)) };
         expressions.mentioned.iter().try_for_each(|column| find_column(table, column).map(drop))?;
-        let unique = create.unique.map(|_| unique_expressions(table, expressions)).transpose()?;
+        let unique = create
+            .unique
+            .map(|_| unique_expressions(table, expressions, create.nulls_distinct))
+            .transpose()?;
+        let is_portable = |unique: &UniqueExpressions| {
+            unique.parts.iter().all(|part| part.is_portable(table))
+                && unique.filter.iter().all(|filter| filter.is_portable(table))
+        };
+        if self.dialect == Dialect::PostgreSql && !unique.iter().all(is_portable) {
+            let message = "this expression is not supported in a unique index; store its value in a column";
+            return Err(DdlError::at(create.name.at, message));
+        }
         Ok((index, Some(ExpressionIndex { name: name.clone(), text: expressions.text.clone(), unique })))
     }
 }
 
-fn unique_expressions(table: &TableDef, parsed: &IndexExpressions) -> Result<UniqueExpressions, DdlError> {
+fn unique_expressions(
+    table: &TableDef,
+    parsed: &IndexExpressions,
+    nulls_distinct: bool,
+) -> Result<UniqueExpressions, DdlError> {
     let source = Source { table, name: &table.name };
     let parts = parsed.parts.iter().map(|part| Ok(source.value(part)?.expression));
     Ok(UniqueExpressions {
+        nulls_distinct,
         parts: parts.collect::<Result<Vec<Expression>, DdlError>>()?,
         filter: parsed.filter.as_ref().map(|filter| source.condition(filter)).transpose()?,
     })

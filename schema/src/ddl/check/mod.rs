@@ -2,6 +2,7 @@
 
 mod alter;
 mod columns;
+mod constraints;
 mod drop;
 mod expression;
 mod index;
@@ -19,7 +20,7 @@ pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
 
 use super::{
-    DdlError, DdlWarning, Position,
+    DdlError, DdlWarning, Dialect, Position,
     statement::{Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableId, TableKind};
@@ -34,6 +35,7 @@ pub(super) struct Builder {
     base: ObjectCounts,
     /// Whether table IDs must stay stable when a table is dropped.
     stable_ids: bool,
+    dialect: Dialect,
     /// Names of keys and indexes that were declared ASSUMEUNIQUE.
     assumed_unique: Vec<String>,
     /// Built on first use.
@@ -67,6 +69,7 @@ impl Builder {
             catalog,
             base,
             stable_ids: false,
+            dialect: Dialect::VoltDb,
             assumed_unique: Vec::new(),
             view_readers: None,
             warnings: Vec::new(),
@@ -74,8 +77,8 @@ impl Builder {
     }
 
     /// Creates a builder that can also alter and drop existing objects, and that keeps table IDs stable.
-    pub(super) fn for_schema_change(catalog: Catalog) -> Builder {
-        Builder { base: ObjectCounts::default(), stable_ids: true, ..Builder::new(catalog) }
+    pub(super) fn for_schema_change(catalog: Catalog, dialect: Dialect) -> Builder {
+        Builder { base: ObjectCounts::default(), stable_ids: true, dialect, ..Builder::new(catalog) }
     }
 
     fn warn(&mut self, at: Position, message: String) {
@@ -87,6 +90,7 @@ impl Builder {
             Statement::CreateTable(create) => {
                 let (table, assumed_unique) = self.table(create)?;
                 self.assumed_unique.extend(assumed_unique);
+                create.columns.iter().for_each(|column| self.warn_about_numeric(column));
                 self.add_table(&create.name, table)
             }
             Statement::PartitionTable { table, column } => self.partition_table(table, column),
@@ -102,15 +106,15 @@ impl Builder {
             Statement::AlterTask(alter) => self.alter_task(alter),
             Statement::CreateRole(create) => self.create_role(create),
             Statement::CreateTopic(create) => self.create_topic(create),
-            Statement::CreateProcedure(create) => {
-                self.reject_duplicate_procedure(&create.name)?;
-                let procedure = self.procedure(create)?;
-                self.catalog.procedures.push(procedure);
-                Ok(())
-            }
+            Statement::CreateProcedure(create) => self.create_procedure(create),
             Statement::CreatePack(create) => self.create_pack(create),
             Statement::AlterTable(alter) => self.alter_table(alter),
             Statement::Drop(drop) => self.drop(drop),
+            Statement::Conditional(precondition, inner) if precondition.holds(&self.catalog) => {
+                self.apply(inner)
+            }
+            Statement::Conditional(..) => Ok(()),
+            Statement::ReplaceView(name, create) => self.replace_view(name, create),
         }
     }
 

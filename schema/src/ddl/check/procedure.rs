@@ -3,21 +3,39 @@
 use super::{
     super::{
         DdlError,
-        statement::{CreateProcedure, Name, PartitionOn},
+        statement::{CreateProcedure, Drop, Name, PartitionOn},
     },
     Builder, find_column,
 };
-use crate::catalog::{PartitionClause, ProcedureDecl};
+use crate::{
+    catalog::{PartitionClause, ProcedureDecl},
+    plpgsql::ParameterDecl,
+};
+
+/// Returns whether `drop` names `procedure`. Its parameter list, if any, may omit the OUT parameters.
+pub(super) fn is_dropped(procedure: &ProcedureDecl, drop: &Drop) -> bool {
+    let identity = ParameterDecl::type_identity;
+    procedure.name.eq_ignore_ascii_case(&drop.name.text)
+        && drop.signature.as_ref().zip(procedure.plpgsql.as_ref()).is_none_or(|(given, own)| {
+            given.inputs().map(identity).eq(own.inputs().map(identity))
+                || given.parameters.iter().map(identity).eq(own.parameters.iter().map(identity))
+        })
+}
 
 impl Builder {
-    pub(super) fn reject_duplicate_procedure(&self, name: &Name) -> Result<(), DdlError> {
-        let existing =
-            self.catalog.procedures.iter().any(|existing| existing.name.eq_ignore_ascii_case(&name.text));
-        if existing {
-            Err(DdlError::at(name.at, format!("procedure {} already exists", name.text)))
-        } else {
-            Ok(())
+    pub(super) fn create_procedure(&mut self, create: &CreateProcedure) -> Result<(), DdlError> {
+        let Name { text: name, at } = &create.name;
+        let existing = self.catalog.procedures.iter().position(|other| other.name.eq_ignore_ascii_case(name));
+        if existing.is_some_and(|position| !create.replaces || position < self.base.procedures) {
+            return Err(DdlError::at(*at, format!("procedure {name} already exists")));
         }
+        let procedure = self.procedure(create)?;
+        match existing.map(|position| &mut self.catalog.procedures[position]) {
+            // Keep the spelling of the name, so that in-flight calls still find the procedure.
+            Some(old) => *old = ProcedureDecl { name: old.name.clone(), ..procedure },
+            None => self.catalog.procedures.push(procedure),
+        }
+        Ok(())
     }
 
     pub(in super::super) fn procedure(&self, create: &CreateProcedure) -> Result<ProcedureDecl, DdlError> {
@@ -28,6 +46,7 @@ impl Builder {
             allow: create.allow.clone(),
             class: create.class.clone(),
             sql: create.sql.clone(),
+            plpgsql: create.plpgsql.clone(),
         })
     }
 

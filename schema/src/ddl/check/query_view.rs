@@ -6,8 +6,9 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError, DdlWarning,
-        statement::{CreateQueryView, CreateView},
+        DdlError, DdlWarning, Dialect,
+        render::table_text,
+        statement::{CreateQueryView, CreateView, Name, Statement},
         tokens::{is_word, tokenize},
     },
     Builder,
@@ -33,13 +34,19 @@ impl CreateQueryView {
 impl Builder {
     /// Builds a materialized view if possible, and falls back to a virtual view.
     pub(in super::super) fn any_view(&self, create: &CreateView) -> Result<AnyView, DdlError> {
-        Ok(match self.view(create)? {
+        let materialized = match self.view(create) {
+            // The SQL planner decides whether the query is valid with PostgreSQL's conventions.
+            Err(reason) if create.dialect == Dialect::PostgreSql => Err(reason),
+            other => other?,
+        };
+        Ok(match materialized {
             Ok(view) => AnyView::Materialized(Box::new(view)),
             Err(reason) => AnyView::Query(CreateQueryView {
                 name: create.name.clone(),
                 column_names: create.column_names.clone(),
                 sql: create.sql.clone(),
                 reason: Some(reason),
+                dialect: create.dialect,
             }),
         })
     }
@@ -64,7 +71,12 @@ impl Builder {
         if let Some(name) = columns.iter().find(|name| !seen.insert(name.as_str())) {
             return error(format!("the view already has a column named {name}"));
         }
-        Ok(QueryView { name: create.name.text.clone(), columns, sql: create.sql.clone() })
+        Ok(QueryView {
+            name: create.name.text.clone(),
+            columns,
+            sql: create.sql.clone(),
+            dialect: create.dialect,
+        })
     }
 
     pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
@@ -78,6 +90,22 @@ impl Builder {
         self.view_readers().add(&view);
         self.catalog.query_views.push(view);
         Ok(())
+    }
+
+    /// Applies `CREATE OR REPLACE VIEW`. The SQL planner checks that dependent views remain valid.
+    pub(super) fn replace_view(&mut self, name: &Name, create: &Statement) -> Result<(), DdlError> {
+        self.remove_query_views(|view| view == name.text);
+        if let Some(id) = self.catalog.find(&name.text).filter(|id| self.catalog.table(*id).is_view()) {
+            // Recreating an unchanged view over a stream would discard its groups.
+            if let Statement::CreateView(create) = create
+                && let AnyView::Materialized(new) = self.any_view(create)?
+                && table_text(&self.catalog, &new) == table_text(&self.catalog, self.catalog.table(id))
+            {
+                return Ok(());
+            }
+            self.remove(id);
+        }
+        self.apply(create)
     }
 
     pub(super) fn view_readers(&mut self) -> &mut Readers {
@@ -152,6 +180,9 @@ fn sources_of(sql: &str) -> Vec<String> {
                 (clause, is_source) = (Clause::From, true)
             }
             _ if ENDS.iter().any(|word| is_word(&token, word)) => clause = Clause::Select,
+            Token::Period if sources.last().is_some_and(|schema| schema == "PUBLIC") => {
+                is_source = sources.pop().is_some();
+            }
             Token::Comma => is_source = clause == Clause::From,
             Token::Word(word) if was_source => sources.push(word.value.to_ascii_uppercase()),
             _ => {}

@@ -40,7 +40,10 @@ impl Builder {
             expression_indexes: Vec::new(),
             ttl: None,
             tiered: false,
+            checks: Vec::new(),
+            spelling: None,
         };
+        super::constraints::add_checks(&mut stream, &create.checks)?;
         if let Some(column) = &create.partition_column {
             stream.partition_column = Some(table::partition_column(&stream, column)?);
         }

@@ -2,13 +2,14 @@
 
 use super::{
     super::{
-        DdlError, Position,
-        statement::{CreateTable, Key, KeyKind, Name, TtlClause},
+        DdlError, Dialect, Position,
+        statement::{Column, CreateTable, Key, KeyKind, Name, TtlClause},
     },
-    Builder, columns, find_column, find_columns,
+    Builder, columns, constraints, find_column, find_columns,
 };
 use crate::{
     catalog::{KeyDef, TableDef, TableKind, TableOrganization, Ttl},
+    refinement::Refinement,
     row::{HISTORY_ROW_BYTES_MAX, Layout},
     types::Type,
 };
@@ -29,6 +30,8 @@ impl Builder {
             expression_indexes: Vec::new(),
             ttl: None,
             tiered: create.tiered,
+            checks: Vec::new(),
+            spelling: create.spelling.clone(),
         };
         let mut assumed_unique = Vec::new();
         for key in &create.keys {
@@ -37,29 +40,49 @@ impl Builder {
                 assumed_unique.push(name);
             }
         }
+        constraints::add_checks(&mut table, &create.checks)?;
         table.ttl = create.ttl.as_ref().map(|clause| ttl(&table, clause)).transpose()?;
         Ok((table, assumed_unique))
     }
 
+    /// Tells PostgreSQL clients that a plain NUMERIC column does not keep every value as given.
+    pub(super) fn warn_about_numeric(&mut self, column: &Column) {
+        if self.dialect == Dialect::PostgreSql
+            && (column.column_type, column.refinement) == (Type::Decimal, None)
+        {
+            let message = format!(
+                "NUMERIC column {} rounds to 12 decimal places and drops trailing zeros; declare \
+                 NUMERIC(p, s) for a fixed scale",
+                column.name.text
+            );
+            self.warn(column.name.at, message);
+        }
+    }
+
     fn add_key(&self, table: &mut TableDef, key: &Key) -> Result<String, DdlError> {
         let columns = find_columns(table, &key.columns)?;
-        let is_primary = key.kind == KeyKind::Primary;
+        constraints::check_key_types(table, &columns, key.at)?;
+        let (is_primary, nulls_distinct) = (key.kind == KeyKind::Primary, key.nulls_distinct);
         let name = match &key.name {
             Some(name) => name.text.clone(),
-            None => columns::generated_key_name(table, is_primary, &columns),
+            None if key.dialect == Dialect::VoltDb => {
+                columns::generated_key_name(table, is_primary, &columns)
+            }
+            None if is_primary => constraints::generated_name(table, &[], "PKEY"),
+            None => constraints::generated_name(table, &columns, "KEY"),
         };
         if is_primary && table.primary_key.is_some() {
             return Err(DdlError::at(key.at, format!("{} already has a primary key", table.name)));
         }
         self.reject_duplicate_index(Some(table), &name, key.at)?;
         if !is_primary {
-            table.uniques.push(KeyDef { name: name.clone(), columns });
+            table.uniques.push(KeyDef { name: name.clone(), columns, nulls_distinct });
             return Ok(name);
         }
         for column in &columns {
             table.columns[*column].nullable = false;
         }
-        table.primary_key = Some(KeyDef { name: name.clone(), columns });
+        table.primary_key = Some(KeyDef { name: name.clone(), columns, nulls_distinct });
         Ok(name)
     }
 
@@ -121,6 +144,7 @@ pub(super) fn index_names(table: &TableDef) -> impl Iterator<Item = &String> {
 /// Resolves a column and checks that it can be a partition column.
 pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
     let position = find_column(table, name)?;
+    constraints::check_key_types(table, &[position], name.at)?;
     let column = &table.columns[position];
     if column.nullable {
         let message = format!("the partitioning column {} must be NOT NULL", column.name);
@@ -139,10 +163,11 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
 
 fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let column = find_column(table, &clause.column)?;
-    let column_type = table.columns[column].column_type;
-    if column_type != Type::Timestamp && !column_type.is_integer() {
+    let declared = table.columns[column].declared_type();
+    let (column_type, is_time) = (declared.storage, matches!(declared.refinement, Some(Refinement::Time(_))));
+    if is_time || column_type != Type::Timestamp && !column_type.is_integer() {
         let message = format!(
-            "the TTL column {} is {column_type}; expected TIMESTAMP or an integer type",
+            "the TTL column {} is {declared}; expected TIMESTAMP or an integer type",
             clause.column.text
         );
         return Err(DdlError::at(clause.column.at, message));

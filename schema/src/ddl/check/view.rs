@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Position, read,
+        DdlError, Dialect, Position, read,
         render::table_text,
         statement::{AggregateFunction, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
     },
@@ -89,6 +89,8 @@ impl Builder {
             expression_indexes: Vec::new(),
             ttl: None,
             tiered: false,
+            checks: Vec::new(),
+            spelling: None,
         };
         // The canonical DDL may add casts and parentheses, and must still fit within the parser's limits.
         let parses_as_materialized =
@@ -272,7 +274,25 @@ impl<'a> Scope<'a> {
         Ok(Comparison { column, op: CompareOp::Equal, value: Value::BigInt(1) })
     }
 
+    /// Checks that a view in PostgreSQL's dialect stores the values that PostgreSQL would compute.
+    fn check_portable(&self) -> Result<(), DdlError> {
+        let (create, table) = (self.create, self.source.table);
+        let is_portable = |filter: &Expr| self.source.condition(filter).is_ok_and(|it| it.is_portable(table));
+        // A number in GROUP BY is a position in PostgreSQL.
+        let has_position = create.groups.iter().any(|group| matches!(group.kind, ExprKind::Literal(_)));
+        if self.view.has_portable_columns(table) && create.filter.iter().all(is_portable) && !has_position {
+            return Ok(());
+        }
+        let message = "these expressions are not supported in a materialized view with PostgreSQL conventions; \
+             use `tollgate sql` to create it with VoltDB's";
+        Err(DdlError::at(create.name.at, message))
+    }
+
     fn columns(&self) -> Result<Vec<ColumnDef>, DdlError> {
+        let is_postgresql = self.create.dialect == Dialect::PostgreSql;
+        if is_postgresql {
+            self.check_portable()?;
+        }
         let names = &self.create.column_names;
         if !names.is_empty() && names.len() != self.create.items.len() {
             let message = format!(
@@ -290,6 +310,16 @@ impl<'a> Scope<'a> {
             let name = match (names.get(position), &item.alias, &item.expr.kind) {
                 (Some(name), _, _) | (None, Some(name), _) => name.text.clone(),
                 (None, None, ExprKind::Column(reference)) => reference.column.text.clone(),
+                (None, None, ExprKind::Aggregate { function, .. }) if is_postgresql => match function {
+                    AggregateFunction::CountDistinct => "COUNT".to_owned(),
+                    other => format!("{other:?}").to_ascii_uppercase(),
+                },
+                (None, None, _) if is_postgresql => {
+                    return Err(DdlError::at(
+                        item.expr.at,
+                        "a materialized view needs an alias for this column",
+                    ));
+                }
                 (None, None, _) => format!("C{}", position + 1),
             };
             if columns.iter().any(|existing| existing.name == name) {
@@ -304,6 +334,8 @@ impl<'a> Scope<'a> {
                 nullable,
                 default: Value::Null,
                 default_now: false,
+                refinement: self.view.refinement(self.source.table, position),
+                spelling: None,
                 hidden: false,
                 personal: false,
                 added: 0,

@@ -3,7 +3,7 @@
 use super::{
     super::{
         DdlError,
-        statement::{AlterTable, Statement, TableChange},
+        statement::{AlterTable, Constraints, Statement, TableChange},
         tokens::Tokens,
     },
     columns, table,
@@ -15,7 +15,12 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         return Err(tokens.expected("TABLE or TASK"));
     }
     let name = tokens.name("a table name")?;
-    let change = if tokens.accept_word("ADD") {
+    let change = change(tokens)?;
+    Ok(Statement::AlterTable(AlterTable { name, change, cascade: tokens.accept_word("CASCADE") }))
+}
+
+pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+    Ok(if tokens.accept_word("ADD") {
         add(tokens)?
     } else if tokens.accept_word("DROP") {
         drop(tokens)?
@@ -27,33 +32,37 @@ pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         TableChange::SetTiered(tiered)
     } else {
         return Err(tokens.expected("ADD, DROP, ALTER or SET"));
-    };
-    let cascade = tokens.accept_word("CASCADE");
-    Ok(Statement::AlterTable(AlterTable { name, change, cascade }))
+    })
 }
 
-/// Parses `[COLUMN] column [BEFORE column]`, a key, or `USING TTL …`.
+/// Parses `[COLUMN] column [BEFORE column]`, a constraint, or `USING TTL …`.
 fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.peek_words("USING", "TTL") {
         return ttl(tokens);
     }
     if !tokens.accept_word("COLUMN") && table::begins_constraint(tokens) {
-        return Ok(table::constraint(tokens)?.map_or(TableChange::Nothing, TableChange::AddKey));
+        let mut constraints = Constraints::default();
+        table::constraint(tokens, &mut constraints)?;
+        return Ok(TableChange::AddConstraints(constraints));
     }
-    let mut keys = Vec::new();
-    let column = columns::column(tokens, &mut keys)?;
+    add_column(tokens)
+}
+
+pub(super) fn add_column(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
+    let mut constraints = Constraints::default();
+    let column = columns::column(tokens, &mut constraints)?;
     let before = if tokens.accept_word("BEFORE") { Some(tokens.name("a column name")?) } else { None };
-    Ok(TableChange::AddColumn { column, keys, before })
+    Ok(TableChange::AddColumn { column, constraints, before })
 }
 
 /// Parses `[COLUMN] column`, `CONSTRAINT name`, `PRIMARY KEY` or `TTL`.
 fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     if tokens.accept_word("CONSTRAINT") {
-        return Ok(TableChange::DropKey(Some(tokens.name("a constraint name")?)));
+        return Ok(TableChange::DropConstraint(Some(tokens.name("a constraint name")?)));
     }
     if tokens.accept_word("PRIMARY") {
         tokens.expect_word("KEY")?;
-        return Ok(TableChange::DropKey(None));
+        return Ok(TableChange::DropConstraint(None));
     }
     if tokens.accept_word("TTL") {
         return Ok(TableChange::SetTtl(None));
@@ -69,7 +78,13 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     }
     tokens.accept_word("COLUMN");
     if !tokens.peek_second_word("SET") {
-        return columns::column(tokens, &mut Vec::new()).map(TableChange::AlterColumn);
+        let mut constraints = Constraints::default();
+        let column = columns::column(tokens, &mut constraints)?;
+        if constraints != Constraints::default() {
+            let message = "a constraint in ALTER COLUMN is ignored: use ADD CONSTRAINT";
+            tokens.warn(column.name.at, message.to_owned());
+        }
+        return Ok(TableChange::AlterColumn(column));
     }
     let column = tokens.name("a column name")?;
     tokens.skip();

@@ -4,22 +4,34 @@ use sqlparser::tokenizer::Token;
 
 use super::super::{
     DdlError,
-    statement::{Column, Default, Key, KeyKind, Literal, LiteralKind},
+    statement::{Check, Column, Constraints, Default, Key, KeyKind, Literal, LiteralKind, Name},
     tokens::Tokens,
 };
+use super::postgres_types;
 use crate::{
     types::{TEXT, Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
     value::decode_hex,
 };
 
-/// Parses a column definition and appends its inline key constraints to `keys`.
-pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Column, DdlError> {
-    let name = tokens.name("a column name")?;
-    let column_type = column_type(tokens)?;
-    let mut column =
-        Column { name, column_type, nullable: true, default: None, hidden: false, personal: false, added: 0 };
+/// Parses a column definition and appends its inline constraints to `constraints`.
+pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<Column, DdlError> {
+    const CLAUSES: [&str; 6] = ["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"];
+    let (name, spelling) = tokens.spelled_name("a column name")?;
+    let declared = postgres_types::declared_type(tokens)?;
+    let mut column = Column {
+        name,
+        spelling,
+        column_type: declared.storage,
+        refinement: declared.refinement,
+        nullable: true,
+        default: None,
+        hidden: false,
+        personal: false,
+        added: 0,
+    };
     loop {
         let at = tokens.at();
+        let name = constraint_name(tokens)?;
         if tokens.accept_word("NOT") {
             tokens.expect_word("NULL")?;
             column.nullable = false;
@@ -34,10 +46,14 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
         } else if tokens.accept_word("ADDED") {
             column.added = u16::try_from(tokens.number("a number")?).unwrap_or(u16::MAX);
         } else if let Some(kind) = key_kind(tokens)? {
-            keys.push(Key { kind, name: None, columns: vec![column.name.clone()], at });
+            let (nulls_distinct, columns) = (nulls_distinct(tokens, kind), vec![column.name.clone()]);
+            constraints.keys.push(Key { kind, nulls_distinct, dialect: tokens.dialect, name, columns, at });
+        } else if let Some(check) = check(tokens, name, &[&CLAUSES[..], &AFTER_CHECK].concat()) {
+            constraints.checks.push(check);
         } else if tokens.peek_word("REFERENCES") || tokens.peek_word("CHECK") {
-            skip_constraint(tokens, &["NOT", "DEFAULT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "PERSONAL"]);
-        } else if ["GENERATED", "IDENTITY"].iter().any(|word| tokens.peek_word(word)) {
+            skip_constraint(tokens, &[&CLAUSES[..], &["CHECK"]].concat());
+        } else if ["GENERATED", "IDENTITY", "COLLATE", "DEFERRABLE"].iter().any(|word| tokens.peek_word(word))
+        {
             return Err(tokens.unsupported(&tokens.found()));
         } else if matches!(tokens.peek(), Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
             || tokens.peek_word("BEFORE")
@@ -48,6 +64,44 @@ pub(super) fn column(tokens: &mut Tokens<'_>, keys: &mut Vec<Key>) -> Result<Col
             return Err(tokens.expected("NOT NULL, DEFAULT, PRIMARY KEY, UNIQUE, ASSUMEUNIQUE, `,` or `)`"));
         }
     }
+}
+
+/// Further keywords that can follow a column's CHECK constraint.
+const AFTER_CHECK: [&str; 6] = ["NULL", "CHECK", "CONSTRAINT", "REFERENCES", "BEFORE", "CASCADE"];
+
+/// Parses an optional `CONSTRAINT name`.
+pub(super) fn constraint_name(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
+    tokens.accept_word("CONSTRAINT").then(|| tokens.name("a constraint name")).transpose()
+}
+
+/// Parses an optional `NULLS [NOT] DISTINCT`. The default depends on the dialect.
+pub(super) fn nulls_distinct(tokens: &mut Tokens<'_>, kind: KeyKind) -> bool {
+    kind != KeyKind::Primary
+        && !tokens.accept_words(&["NULLS", "NOT", "DISTINCT"])
+        && (tokens.accept_words(&["NULLS", "DISTINCT"]) || tokens.is_postgresql())
+}
+
+/// Parses `CHECK (condition)`. Consumes nothing if it is followed by a keyword that is not in `followers`,
+/// such as the unsupported `NOT VALID`.
+pub(super) fn check(tokens: &mut Tokens<'_>, name: Option<Name>, followers: &[&str]) -> Option<Check> {
+    if !tokens.peek_word("CHECK") || *tokens.peek_second() != Token::LParen {
+        return None;
+    }
+    let (at, mark, mut depth) = (tokens.at(), tokens.mark(), 1_usize);
+    let length = tokens.statement().skip(2).position(|token| {
+        depth = depth + usize::from(*token == Token::LParen) - usize::from(*token == Token::RParen);
+        depth == 0
+    })?;
+    tokens.rewind(mark + 2);
+    let start = tokens.start_byte();
+    tokens.rewind(mark + 2 + length);
+    let sql = tokens.text_from(start).to_owned();
+    tokens.skip();
+    if matches!(tokens.peek(), Token::Word(_)) && !followers.iter().any(|word| tokens.peek_word(word)) {
+        tokens.rewind(mark);
+        return None;
+    }
+    Some(Check { name, sql, at, is_live: tokens.is_live })
 }
 
 /// Skips an unsupported constraint with a warning. Stops at the end of the list item or at a word in `ends`.
@@ -212,6 +266,9 @@ fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 }
 
 pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+    if tokens.is_postgresql() {
+        return postgres_types::default(tokens);
+    }
     let at = tokens.at();
     if tokens.accept_word("NOW") || tokens.accept_word("CURRENT_TIMESTAMP") {
         if tokens.accept(&Token::LParen) {

@@ -8,6 +8,7 @@ use super::{
         statement::{CreateIndex, IndexExpressions, KeyKind, Name, Statement},
         tokens::Tokens,
     },
+    columns::nulls_distinct,
     expression::expression,
 };
 
@@ -20,9 +21,13 @@ const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CA
 
 /// Parses the rest of a `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX` statement.
 pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
-    let name = tokens.name("an index name")?;
+    let is_unnamed = tokens.is_postgresql() && tokens.peek_word("ON");
+    let name = (!is_unnamed).then(|| tokens.name("an index name")).transpose()?;
     tokens.expect_word("ON")?;
     let table = tokens.name("a table or view name")?;
+    if tokens.is_postgresql() && tokens.accept_word("USING") && !tokens.accept_word("BTREE") {
+        return Err(tokens.unsupported(&format!("the index method {}", tokens.found())));
+    }
     let start = tokens.mark();
     let (mut columns, mut mentioned, mut is_plain) = (Vec::new(), Vec::new(), true);
     tokens.parenthesized_list(|tokens| {
@@ -42,11 +47,20 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         is_plain = false;
         skip_expression(tokens, &mut mentioned)
     })?;
+    let mut text = tokens.stored_text_from(start)?;
+    let nulls_distinct = unique.is_some_and(|kind| nulls_distinct(tokens, kind));
+    let filter_start = tokens.mark();
     if tokens.accept_word("WHERE") {
         is_plain = false;
         skip_expression(tokens, &mut mentioned)?;
     }
-    let text = tokens.stored_text_from(start)?;
+    text += if nulls_distinct { " NULLS DISTINCT " } else { " " };
+    let text = (text + &tokens.stored_text_from(filter_start)?).trim_end().to_owned();
+    let name = name.unwrap_or_else(|| {
+        let parts =
+            Vec::from_iter([&table].into_iter().chain(&columns).chain(&mentioned).map(|it| &*it.text));
+        Name { text: format!("{:.59}_IDX", parts.join("_")), at: table.at }
+    });
     let mut expressions =
         (!is_plain).then(|| IndexExpressions { text, mentioned, parts: Vec::new(), filter: None });
     if let Some(expressions) = expressions.as_mut().filter(|_| unique.is_some()) {
@@ -54,9 +68,10 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         tokens.rewind(start);
         expressions.parts =
             tokens.parenthesized_list(|tokens| expression(tokens).inspect(|_| skip_direction(tokens)))?;
+        tokens.rewind(filter_start);
         expressions.filter = tokens.accept_word("WHERE").then(|| expression(tokens)).transpose()?;
     }
-    Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique }))
+    Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique, nulls_distinct }))
 }
 
 /// Skips ASC or DESC. Every index can be scanned in both directions.

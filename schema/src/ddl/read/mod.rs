@@ -7,6 +7,9 @@ mod expression;
 mod index;
 mod names;
 mod pack;
+mod plpgsql;
+mod postgres;
+mod postgres_types;
 mod procedure;
 pub(super) mod recovery;
 mod stream;
@@ -17,7 +20,7 @@ mod unsupported;
 mod view;
 
 use super::{
-    DdlError, DdlWarning,
+    DdlError, DdlWarning, Dialect, Input,
     statement::{Drop, DropKind, KeyKind, Statement},
     tokens::{Tokens, check_length},
 };
@@ -31,18 +34,26 @@ pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
 
 /// Parses user-written DDL, skipping unsupported features with a warning. If `is_script` is set, also skips
 /// sqlcmd commands and statements that are not DDL.
-pub(super) fn script(text: &str, is_script: bool) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
+pub(super) fn script<'a>(
+    input: impl Into<Input<'a>>,
+    is_script: bool,
+) -> Result<(Vec<Statement>, Vec<DdlWarning>), DdlError> {
+    let Input { text, dialect } = input.into();
     let mut unsupported_objects = UnsupportedObjects::default();
     if !is_script {
         check_length(text)?;
     }
     let text = unsupported_objects.skipped.extract_ddl(text, is_script);
     let mut tokens = Tokens::new(&text)?;
-    tokens.is_live = !is_script;
+    (tokens.is_live, tokens.dialect) = (!is_script, dialect);
     let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
     let mut warnings = tokens.into_warnings();
     warnings.extend(unsupported_objects.skipped.into_warnings());
     warnings.sort_by_key(|warning| warning.at);
+    if let Some(DdlWarning { at, message }) = warnings.first().filter(|_| dialect == Dialect::PostgreSql) {
+        let message = format!("this clause is not supported; remove it (with VoltDB conventions, {message})");
+        return Err(DdlError::at(*at, message));
+    }
     Ok((statements, warnings))
 }
 
@@ -55,6 +66,13 @@ fn read(
         while tokens.accept(&Token::SemiColon) {}
         if tokens.at_end() {
             return Ok(statements);
+        }
+        if tokens.is_postgresql()
+            && let Some(parsed) = postgres::statements(tokens)?
+        {
+            statements.extend(parsed);
+            end_statement(tokens)?;
+            continue;
         }
         statements.extend(next_statement(tokens, unsupported_objects.as_deref_mut())?);
     }
@@ -72,10 +90,11 @@ fn next_statement(
         },
         None => Some(statement(tokens)?),
     };
-    if !tokens.at_end() && !tokens.accept(&Token::SemiColon) {
-        return Err(tokens.expected("`;`"));
-    }
-    Ok(statement)
+    end_statement(tokens).map(|()| statement)
+}
+
+fn end_statement(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
+    if tokens.at_end() || tokens.accept(&Token::SemiColon) { Ok(()) } else { Err(tokens.expected("`;`")) }
 }
 
 fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
@@ -95,6 +114,9 @@ fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
 }
 
 fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    if procedure::is_replacement(tokens) {
+        return procedure::create_procedure(tokens);
+    }
     reject_other_dialects(tokens)?;
     if tokens.accept_word("TABLE") {
         table::create_table(tokens)
@@ -138,6 +160,9 @@ fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
             "IF NOT EXISTS is not supported; omit it, because creating an object identical to an existing \
              one succeeds and has no effect"
         }
+        ["FUNCTION", ..] | ["OR", "REPLACE", "FUNCTION", ..] => {
+            "CREATE FUNCTION is not supported; use CREATE PROCEDURE with OUT parameters or RETURN QUERY"
+        }
         ["OR", "REPLACE", ..] => {
             "OR REPLACE is not supported; send DROP and CREATE together to apply them atomically"
         }
@@ -155,7 +180,7 @@ fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
 fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     if tokens.accept_word("PROCEDURE") {
         let name = procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?;
-        return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens)? });
+        return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens, None)? });
     }
     tokens.expect_word("TABLE")?;
     let table = tokens.name("a table name")?;
@@ -186,6 +211,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         DropKind::Procedure => procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?,
         _ => tokens.name(&format!("the {} name", kind.word()))?,
     };
+    let signature = if kind == DropKind::Procedure { plpgsql::signature(tokens)? } else { None };
     let mut cascade = false;
     loop {
         if tokens.accept_word("IF") {
@@ -194,7 +220,7 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         } else if tokens.accept_word("CASCADE") {
             cascade = true;
         } else {
-            return Ok(Statement::Drop(Drop { kind, name, if_exists, cascade }));
+            return Ok(Statement::Drop(Drop { kind, signature, name, if_exists, cascade }));
         }
     }
 }

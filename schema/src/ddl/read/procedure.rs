@@ -1,4 +1,4 @@
-//! Parses `CREATE PROCEDURE`. An SQL body is stored as unparsed text.
+//! Parses `CREATE PROCEDURE`. The body is stored as unparsed text.
 
 use sqlparser::tokenizer::Token;
 
@@ -6,13 +6,23 @@ use super::{
     super::{
         DdlError,
         statement::{CreateProcedure, Name, PartitionOn, Statement},
-        tokens::{Tokens, check_name},
+        tokens::{Tokens, check_name, is_word},
     },
     names::roles,
+    plpgsql,
 };
+use crate::plpgsql::Plpgsql;
 
-/// Parses `[DIRECTED] PROCEDURE [name] [clauses]` after `CREATE`. DIRECTED may also appear as a clause.
+/// Returns whether the next words are `OR REPLACE [DIRECTED] PROCEDURE`.
+pub(super) fn is_replacement(tokens: &Tokens<'_>) -> bool {
+    let is_kind = |token| is_word(token, "PROCEDURE") || is_word(token, "DIRECTED");
+    tokens.peek_words("OR", "REPLACE") && tokens.statement().nth(2).is_some_and(is_kind)
+}
+
+/// Parses `[OR REPLACE] [DIRECTED] PROCEDURE [name [(parameters)]] [clauses]` after `CREATE`. DIRECTED may
+/// also appear as a clause.
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
+    let replaces = tokens.accept_word("OR") && tokens.accept_word("REPLACE");
     let mut directed = tokens.accept_word("DIRECTED");
     // Compound procedures are treated like any other class-based procedure.
     tokens.accept_word("COMPOUND");
@@ -30,29 +40,43 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
     }
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure name")?) };
     let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
+    let (mut plpgsql, mut has_language) = (plpgsql::signature(tokens)?, false);
     loop {
         if tokens.accept_word("PARTITION") {
-            partition = Some(partition_on(tokens)?);
+            partition = Some(partition_on(tokens, plpgsql.as_ref())?);
             if tokens.accept_word("AND") {
                 let message = "a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure";
                 tokens.warn(start, message.to_string());
-                partition_on(tokens)?;
+                partition_on(tokens, plpgsql.as_ref())?;
                 partition = None;
             }
         } else if tokens.accept_word("DIRECTED") {
             directed = true;
         } else if tokens.accept_word("ALLOW") {
             allow = roles(tokens)?;
+        } else if tokens.accept_word("LANGUAGE") {
+            has_language = true;
+            plpgsql::language(tokens)?;
+        } else if tokens.accept_word("SECURITY") {
+            // A caller never needs privileges on the tables that a procedure uses.
+            tokens.expect_word("DEFINER")?;
         } else if class.is_none() && sql.is_none() && tokens.accept_word("FROM") {
             tokens.expect_word("CLASS")?;
             class = Some(tokens.dotted_name("a class name")?);
         } else if class.is_none() && sql.is_none() && tokens.accept_word("AS") {
-            sql = Some(body(tokens)?);
+            sql = Some(match &mut plpgsql {
+                Some(procedure) => plpgsql::body(tokens, procedure)?,
+                None => body(tokens)?,
+            });
         } else if tokens.at_end() || *tokens.peek() == Token::SemiColon {
             break;
         } else {
             return Err(tokens.expected("PARTITION ON, ALLOW, FROM CLASS, AS or `;`"));
         }
+    }
+    let is_quoted = tokens.is_live && sql.as_ref().is_some_and(|sql| sql.starts_with('$'));
+    if plpgsql.as_ref().map_or(has_language || is_quoted, |_| !has_language || sql.is_none()) {
+        return Err(DdlError::at(start, "expected name(parameters) LANGUAGE plpgsql AS $$ … $$"));
     }
     if directed && partition.is_some() {
         let message = "a DIRECTED procedure cannot have a PARTITION ON clause";
@@ -67,7 +91,8 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         return Err(DdlError::at(start, "expected a procedure name; it can be omitted only with FROM CLASS"));
     };
     let class = class.map(|class| class.text);
-    Ok(Statement::CreateProcedure(CreateProcedure { name, directed, partition, allow, class, sql }))
+    let create = CreateProcedure { name, directed, partition, allow, class, sql, plpgsql, replaces };
+    Ok(Statement::CreateProcedure(create))
 }
 
 /// Returns the unqualified name of a class, which is the default procedure name.
@@ -77,15 +102,23 @@ pub(super) fn unqualified_name(Name { text, at }: &Name) -> Result<Name, DdlErro
     Ok(Name { text: last.to_owned(), at: *at })
 }
 
-/// Parses `ON TABLE t COLUMN c [PARAMETER n]` after `PARTITION`.
-pub(super) fn partition_on(tokens: &mut Tokens<'_>) -> Result<PartitionOn, DdlError> {
+/// Parses `ON TABLE t COLUMN c [PARAMETER n|name]` after `PARTITION`.
+pub(super) fn partition_on(
+    tokens: &mut Tokens<'_>,
+    signature: Option<&Plpgsql>,
+) -> Result<PartitionOn, DdlError> {
     tokens.expect_word("ON")?;
     tokens.expect_word("TABLE")?;
     let table = tokens.name("a table name")?;
     tokens.expect_word("COLUMN")?;
     let column = tokens.name("a column name")?;
     let mut parameter = 0;
-    if tokens.accept_word("PARAMETER") {
+    let has_parameter = tokens.accept_word("PARAMETER");
+    if let (true, Some(signature), Token::Word(_)) = (has_parameter, signature, tokens.peek()) {
+        let error = tokens.expected("the name of an IN or INOUT parameter");
+        let name = plpgsql::parameter_name(tokens)?;
+        parameter = signature.inputs().position(|input| input.name == name).ok_or(error)? as u64;
+    } else if has_parameter {
         const PARAMETERS_MAX: u64 = 1025;
         let error = tokens.expected("a zero-based parameter index");
         parameter = tokens.number("a zero-based parameter index")?;

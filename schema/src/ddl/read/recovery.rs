@@ -58,7 +58,7 @@ fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max
                 if depth == 1 && is_past_first && is_column_list && *tokens.peek() != Token::RParen =>
             {
                 let start = tokens.mark();
-                errors.extend(table::list_item(tokens, &mut Vec::new(), &mut Vec::new()).err());
+                errors.extend(table::list_item(tokens, &mut Vec::new(), &mut Default::default()).err());
                 tokens.rewind(start);
             }
             _ => {}

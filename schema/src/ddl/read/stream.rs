@@ -3,7 +3,7 @@
 use super::{
     super::{
         DdlError,
-        statement::{CreateStream, ExportTopic, Statement},
+        statement::{Constraints, CreateStream, ExportTopic, Statement},
         tokens::Tokens,
     },
     names::column_names,
@@ -26,11 +26,11 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
             break;
         }
     }
-    let (columns, keys) = table::column_list(tokens)?;
+    let (columns, Constraints { keys, checks }) = table::column_list(tokens)?;
     if let Some(key) = keys.first() {
         return Err(DdlError::at(key.at, "a stream cannot have a primary key or unique constraint"));
     }
-    Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, columns }))
+    Ok(Statement::CreateStream(CreateStream { name, partition_column, topic, checks, columns }))
 }
 
 /// Parses the rest of an `EXPORT` clause. Returns `None` for a TARGET, because export targets are defined in

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 use super::{
     super::{
         DdlError,
-        statement::{Column, CreateTable, Key, Name, Statement, TtlClause},
+        statement::{Column, Constraints, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
     columns,
@@ -14,13 +14,16 @@ use super::{
 use crate::catalog::Ttl;
 
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let name = tokens.name("a table name")?;
+    let (name, spelling) = tokens.spelled_name("a table name")?;
+    if *tokens.peek() == Token::Period && tokens.is_postgresql() {
+        return Err(DdlError::at(name.at, format!("schema {} is not supported; use public", name.text)));
+    }
     let mut migrates = destination(tokens, &name)?;
-    let (columns, keys) = column_list(tokens)?;
+    let (columns, Constraints { keys, checks }) = column_list(tokens)?;
     let tiered = tokens.accept_word("TIERED");
     let ttl = if tokens.accept_word("USING") { Some(ttl(tokens)?) } else { None };
     migrates |= destination(tokens, &name)?;
-    Ok(Statement::CreateTable(CreateTable { name, columns, keys, ttl, tiered, migrates }))
+    Ok(Statement::CreateTable(CreateTable { name, spelling, columns, keys, checks, ttl, tiered, migrates }))
 }
 
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
@@ -56,22 +59,22 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
 }
 
 /// Parses a parenthesized list of columns and constraints.
-pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Vec<Key>), DdlError> {
-    let (mut columns, mut keys) = (Vec::new(), Vec::new());
-    tokens.parenthesized_list(|tokens| list_item(tokens, &mut columns, &mut keys))?;
-    Ok((columns, keys))
+pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Constraints), DdlError> {
+    let (mut columns, mut constraints) = (Vec::new(), Constraints::default());
+    tokens.parenthesized_list(|tokens| list_item(tokens, &mut columns, &mut constraints))?;
+    Ok((columns, constraints))
 }
 
 /// Parses one column or constraint.
 pub(super) fn list_item(
     tokens: &mut Tokens<'_>,
     columns: &mut Vec<Column>,
-    keys: &mut Vec<Key>,
+    constraints: &mut Constraints,
 ) -> Result<(), DdlError> {
     if begins_constraint(tokens) {
-        keys.extend(constraint(tokens)?);
+        constraint(tokens, constraints)?;
     } else {
-        columns.push(columns::column(tokens, keys)?);
+        columns.push(columns::column(tokens, constraints)?);
     }
     Ok(())
 }
@@ -82,24 +85,35 @@ pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
     WORDS.iter().any(|word| tokens.peek_word(word))
         && (matches!(tokens.peek_second(), Token::LParen)
             || tokens.peek_word("CONSTRAINT")
+            || tokens.peek_second_word("NULLS")
             || tokens.peek_words("PRIMARY", "KEY")
             || tokens.peek_words("FOREIGN", "KEY")
             || tokens.peek_words("LIMIT", "PARTITION"))
 }
 
-/// Parses `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE} (columns)`. Skips an unsupported
-/// constraint and returns `None`.
-pub(super) fn constraint(tokens: &mut Tokens<'_>) -> Result<Option<Key>, DdlError> {
+/// Parses `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE | CHECK} (…)` and appends it to
+/// `constraints`. Skips an unsupported constraint.
+pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<(), DdlError> {
     let at = tokens.at();
-    let name = if tokens.accept_word("CONSTRAINT") { Some(tokens.name("a constraint name")?) } else { None };
+    let name = columns::constraint_name(tokens)?;
+    if let Some(check) = columns::check(tokens, name.clone(), &[]) {
+        constraints.checks.push(check);
+        return Ok(());
+    }
+    if tokens.peek_word("CHECK") && tokens.is_postgresql() {
+        let message = "this form of CHECK is not supported; write CHECK (condition), without options";
+        return Err(DdlError::at(at, message));
+    }
     if ["FOREIGN", "CHECK", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
         columns::skip_constraint(tokens, &[]);
-        return Ok(None);
+        return Ok(());
     }
     let Some(kind) = columns::key_kind(tokens)? else {
         return Err(tokens.expected("PRIMARY KEY, UNIQUE or ASSUMEUNIQUE"));
     };
-    Ok(Some(Key { kind, name, columns: column_names(tokens)?, at }))
+    let (nulls_distinct, dialect) = (columns::nulls_distinct(tokens, kind), tokens.dialect);
+    constraints.keys.push(Key { kind, nulls_distinct, dialect, name, columns: column_names(tokens)?, at });
+    Ok(())
 }
 
 /// Parses `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]` after `USING`.

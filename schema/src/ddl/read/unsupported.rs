@@ -50,6 +50,9 @@ impl UnsupportedObjects {
             pairs.into_iter().any(|(left, right)| is_word(left, first) && is_word(right, second))
         };
         let (words, effect) = if tokens.peek_words("CREATE", "FUNCTION") {
+            if tokens.is_live && !has("FROM", "METHOD") {
+                return Ok(false);
+            }
             (2, "the function cannot be called from SQL")
         } else if tokens.peek_words("CREATE", "AGGREGATE") {
             (3, "the function cannot be called from SQL")
@@ -62,6 +65,10 @@ impl UnsupportedObjects {
         } else if tokens.peek_words("IMPORT", "CLASS") {
             (2, "Java classes are not supported")
         } else if tokens.peek_words("DROP", "FUNCTION") {
+            let is_conditional = has("IF", "EXISTS");
+            if tokens.is_postgresql() && !is_conditional {
+                return Err(tokens.unsupported("DROP FUNCTION"));
+            }
             (0, "")
         } else {
             return Ok(false);

@@ -5,20 +5,22 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError,
+        DdlError, Dialect,
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
-        tokens::Tokens,
+        tokens::{Tokens, is_word, mixed_case},
     },
     expression::expression,
     names::column_names,
     table,
 };
 
-/// Parses `name [(columns)] AS query`. If `is_virtual` is set, the view is never materialized.
+/// Parses `name [(columns)] [USING POSTGRESQL] AS query`. If `is_virtual` is set, it is not materialized.
 pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
     let name = tokens.name("a view name")?;
     table::destination(tokens, &name)?;
     let column_names = if *tokens.peek() == Token::LParen { column_names(tokens)? } else { Vec::new() };
+    let is_marked = is_virtual && tokens.accept_words(&["USING", "POSTGRESQL"]);
+    let dialect = if is_marked { Dialect::PostgreSql } else { tokens.dialect };
     tokens.expect_word("AS")?;
     if !tokens.peek_word("SELECT") && !tokens.peek_word("WITH") && *tokens.peek() != Token::LParen {
         return Err(tokens.expected("SELECT"));
@@ -32,7 +34,7 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
     tokens.rewind(mark);
     tokens.skip_statement();
     let sql = tokens.text_from(start).to_owned();
-    Ok(Statement::CreateQueryView(CreateQueryView { name, column_names, sql, reason }))
+    Ok(Statement::CreateQueryView(CreateQueryView { name, column_names, sql, reason, dialect }))
 }
 
 /// Parses `SELECT items FROM source [WHERE …] [GROUP BY groups]`.
@@ -43,6 +45,10 @@ fn materialized_view(
 ) -> Result<CreateView, DdlError> {
     let start = tokens.start_byte();
     tokens.query_mismatch = None;
+    if tokens.is_postgresql() && tokens.statement().any(|it| is_word(it, "CAST") || mixed_case(it).is_some())
+    {
+        return Err(tokens.unsupported("a cast or a mixed-case name in a materialized view"));
+    }
     tokens.expect_word("SELECT")?;
     if tokens.peek_word("DISTINCT") {
         return Err(tokens.unsupported("SELECT DISTINCT in a materialized view (use GROUP BY instead)"));
@@ -84,11 +90,12 @@ fn materialized_view(
         filter,
         groups,
         sql,
+        dialect: tokens.dialect,
         is_live: tokens.is_live,
     })
 }
 
-fn comma_separated<T>(
+pub(super) fn comma_separated<T>(
     tokens: &mut Tokens<'_>,
     mut parse_item: impl FnMut(&mut Tokens<'_>) -> Result<T, DdlError>,
 ) -> Result<Vec<T>, DdlError> {

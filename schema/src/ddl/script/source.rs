@@ -5,7 +5,7 @@ use super::{
     super::{DdlError, DdlWarning, Position},
     DML_KEYWORDS, Piece, PieceKind, pieces,
 };
-use crate::catalog::Catalog;
+use crate::{catalog::Catalog, plpgsql::Origin};
 
 /// The maximum include depth, which also stops circular includes.
 const NESTING_MAX: usize = 16;
@@ -95,10 +95,16 @@ impl Source {
 
     /// Calls [`extend`](super::super::extend) and maps warnings and errors back to their original files.
     pub fn extend(&self, catalog: &mut Catalog) -> Result<Vec<(&str, DdlWarning)>, (&str, DdlError)> {
+        let existing = catalog.procedures.len();
         let warnings = super::super::extend(catalog, &self.text).map_err(|error| {
             let (file, at) = self.locate(Position { line: error.line, column: error.column });
             (file, DdlError::at(at, error.message))
         })?;
+        for procedure in catalog.procedures.iter_mut().skip(existing).filter_map(|it| it.plpgsql.as_mut()) {
+            let (file, at) = self.locate(procedure.body.at);
+            let lines_before = procedure.body.at.line.saturating_sub(at.line);
+            procedure.origin = Origin::File { name: file.to_string(), lines_before };
+        }
         let locate =
             |DdlWarning { at, message }| (self.locate(at).0, DdlWarning { at: self.locate(at).1, message });
         Ok(warnings.into_iter().map(locate).collect())

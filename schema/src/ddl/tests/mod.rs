@@ -1,6 +1,7 @@
 //! Tests DDL parsing, rendering and comparison.
 
 mod errors;
+mod postgres;
 mod scripts;
 
 use expect_test::{Expect, expect};

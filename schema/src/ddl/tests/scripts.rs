@@ -186,7 +186,6 @@ CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id
             line 6, column 21: MIGRATE TO FAR and the TTL are ignored: rows of STALLS remain until you delete them
             line 6, column 49: `GEOGRAPHY_POINT` is stored as VARCHAR: geospatial functions are not supported
             line 6, column 79: DECIMAL(6, 2) is treated as DECIMAL(38, 12): precision and scale are fixed
-            line 6, column 85: constraint `CHECK` is ignored: it will not be enforced
             line 7, column 17: constraint `FOREIGN` is ignored: it will not be enforced
             line 7, column 59: constraint `LIMIT` is ignored: it will not be enforced
             line 8, column 13: the TTL of STALLS is ignored: it would delete rows without migrating them
@@ -194,7 +193,7 @@ CREATE PROCEDURE PARTITION ON TABLE shops COLUMN id AND ON TABLE shops COLUMN id
             line 9, column 20: EXPORT TO SUMS is ignored: changes to TILLS are not exported; write them to a stream as well
             line 10, column 1: Groovy procedure a.Old is ignored: procedures must be written in SQL, or in Rust and compiled into the server
             line 11, column 18: a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure
-            CREATE TABLE STALLS (SPOT VARCHAR(128 BYTES), RENT DECIMAL NOT NULL, AT TIMESTAMP);
+            CREATE TABLE STALLS (SPOT VARCHAR(128 BYTES), RENT DECIMAL NOT NULL, AT TIMESTAMP, CONSTRAINT STALLS_RENT_CHECK CHECK (rent > 0));
             CREATE TABLE TILLS (A INTEGER);
             CREATE PROCEDURE Move FROM CLASS Move;
         "#]],

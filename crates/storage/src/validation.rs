@@ -1,0 +1,110 @@
+//! Enforcement of CHECK constraints and of restricted column types, such as `DATE` and `JSON`.
+//!
+//! Every new row version is validated, whichever code writes it. Replay and rollback skip validation, because
+//! their rows were already accepted. Conditions are SQL, so the owner of the store supplies their compiler.
+
+use crate::{
+    CatalogChangeError, Store, WriteError,
+    catalog_change::{RowsMigration, rows_migration},
+    conversion::Conversion,
+};
+use std::sync::{Arc, OnceLock};
+use tollgate_schema::{
+    catalog::{Catalog, ColumnDef, TableDef, TableId, TableKind},
+    row::{RowBuf, RowRef},
+};
+
+/// The compiled constraints of one table.
+pub trait RowValidator: std::fmt::Debug + Send + Sync {
+    /// Returns the first violation in `row`, if any.
+    fn validate(&self, row: RowRef<'_>) -> Result<(), WriteError>;
+}
+
+/// A function that compiles the constraints of a table.
+pub type ValidatorCompiler = fn(&TableDef, TableId) -> Arc<dyn RowValidator>;
+
+/// A validator that is compiled on first use.
+pub(crate) type LazyValidator = OnceLock<Arc<dyn RowValidator>>;
+
+/// The reason a row fails a CHECK constraint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckFailure {
+    /// The condition is false.
+    Violation,
+    DivisionByZero,
+    /// A value in the condition is invalid or out of range.
+    Value,
+    /// The condition needs too much time or memory.
+    Limit,
+}
+
+impl CheckFailure {
+    pub(crate) fn message(self, table: &TableDef, check: u16) -> String {
+        let (name, table) = (table.checks[usize::from(check)].name.to_ascii_lowercase(), &table.name);
+        let problem = match self {
+            CheckFailure::Violation => {
+                return format!("a row of {table} violates check constraint \"{name}\"");
+            }
+            CheckFailure::DivisionByZero => "division by zero",
+            CheckFailure::Value => "a value is invalid or out of range",
+            CheckFailure::Limit => "it needs too much time or memory",
+        };
+        format!("cannot evaluate check constraint \"{name}\" for a row of {table}: {problem}")
+    }
+}
+
+/// Returns whether a table has anything to validate.
+pub(crate) fn has_constraints(table: &TableDef) -> bool {
+    let is_restricted = |column: &ColumnDef| column.declared_type().is_restricted();
+    !table.is_internal() && (!table.checks.is_empty() || table.columns.iter().any(is_restricted))
+}
+
+/// Returns whether a row that is valid in `old` could be invalid after its conversion to `new`.
+fn needs_validation(old: &TableDef, new: &TableDef) -> bool {
+    let needs_scan = |column: &ColumnDef| {
+        let is_retyped = |at: usize| old.columns[at].declared_type() != column.declared_type();
+        (column.declared_type().is_json() || !new.checks.is_empty())
+            && old.column(&column.name).is_some_and(is_retyped)
+    };
+    has_constraints(new)
+        && old != new
+        && (new.checks.iter().any(|check| !old.checks.contains(check)) || new.columns.iter().any(needs_scan))
+}
+
+impl Store {
+    /// Enables validation. A store that only holds copies of accepted rows does not need it.
+    pub fn enforce_constraints(&mut self, compiler: ValidatorCompiler) {
+        self.validator_compiler = Some(compiler);
+    }
+
+    /// Checks a row against the constraints of its table without storing it.
+    #[inline]
+    pub fn validate(&self, table: TableId, row: RowRef<'_>) -> Result<(), WriteError> {
+        match (&self.shapes[usize::from(table)].validator, self.validator_compiler) {
+            (Some(validator), Some(compile)) if self.is_recording => {
+                validator.get_or_init(|| compile(self.catalog.table(table), table)).validate(row)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Checks the existing rows against the constraints that the catalog `next` adds.
+    pub(crate) fn validate_tables(&self, next: &Catalog, now_us: i64) -> Result<(), CatalogChangeError> {
+        let mut tables = (0..self.catalog.tables.len() as TableId).zip(&next.tables);
+        tables.try_for_each(|(id, new)| self.validate_table(id, new, now_us))
+    }
+
+    /// Checks that the rows of a table, in memory and on disk, satisfy the constraints of its new definition.
+    /// `now_us` is the value of new columns with `DEFAULT NOW`.
+    pub fn validate_table(&self, id: TableId, new: &TableDef, now_us: i64) -> Result<(), CatalogChangeError> {
+        let old = self.catalog.table(id);
+        let is_needed = matches!(old.kind, TableKind::Table(_))
+            && needs_validation(old, new)
+            && rows_migration(Some(old), new) != RowsMigration::Empty;
+        let Some(compile) = self.validator_compiler.filter(|_| is_needed) else { return Ok(()) };
+        let (validator, conversion) = (compile(new, id), Conversion::new(id, old, new, now_us));
+        let mut image = RowBuf::default();
+        self.stream_rows(id)
+            .try_for_each(|row| Ok(validator.validate(conversion.row(row.row(), &mut image)?)?))
+    }
+}

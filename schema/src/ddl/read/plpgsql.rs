@@ -1,0 +1,120 @@
+//! Parses the parameter list and the quoted body of a PL/pgSQL procedure.
+
+use super::super::{
+    DdlError, Position,
+    tokens::{Tokens, is_word},
+};
+use crate::plpgsql::{Fragment, Origin, ParameterDecl, ParameterMode, Plpgsql};
+use sqlparser::tokenizer::Token;
+
+/// The maximum number of parameters, the same as in PostgreSQL.
+const PARAMETERS_MAX: usize = 100;
+
+/// Parses a parameter list, if there is one. The result has no body yet.
+pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlError> {
+    let (start, mut parameters) = (tokens.start_byte(), Vec::<ParameterDecl>::new());
+    if !tokens.accept(&Token::LParen) {
+        return Ok(None);
+    }
+    while !tokens.accept(&Token::RParen) {
+        if !parameters.is_empty() && !tokens.accept(&Token::Comma) {
+            return Err(tokens.expected("`,` or `)`"));
+        }
+        let (at, parameter) = (tokens.at(), parameter(tokens, parameters.len() + 1)?);
+        let problem = if parameters.len() == PARAMETERS_MAX {
+            format!("exceeds the limit of {PARAMETERS_MAX} parameters")
+        } else if parameters.iter().any(|other| other.name == parameter.name) {
+            "is declared more than once".to_string()
+        } else if parameter.mode == ParameterMode::Out && parameter.default.is_some() {
+            "cannot have a default; declare it INOUT".to_string()
+        } else if parameter.mode != ParameterMode::Out
+            && parameter.default.is_none()
+            && parameters.iter().any(|other| other.default.is_some())
+        {
+            "needs a default, because an earlier parameter has one".to_string()
+        } else {
+            parameters.push(parameter);
+            continue;
+        };
+        return Err(DdlError::at(at, format!("parameter {} {problem}", parameter.name)));
+    }
+    let origin = if tokens.is_live { Origin::Request } else { Origin::Catalog };
+    let body = Fragment { text: String::new(), at: tokens.at() };
+    Ok(Some(Plpgsql { parameter_list: tokens.text_from(start).to_string(), parameters, body, origin }))
+}
+
+fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, DdlError> {
+    if tokens.peek_word("VARIADIC") {
+        return Err(DdlError::at(tokens.at(), "VARIADIC is not supported; pass an array"));
+    }
+    let (leading_mode, second) = (mode(tokens), tokens.peek_second());
+    let is_named = matches!(second, Token::Word(_))
+        && !["PRECISION", "VARYING", "WITH", "WITHOUT", "DEFAULT"].iter().any(|word| is_word(second, word));
+    let name = if is_named { parameter_name(tokens)? } else { format!("${number}") };
+    let mode = leading_mode.or_else(|| mode(tokens)).unwrap_or(ParameterMode::In);
+    let type_name = fragment(tokens, "a type", |token| *token == Token::Eq || is_word(token, "DEFAULT"))?;
+    let has_default = tokens.accept_word("DEFAULT") || tokens.accept(&Token::Eq);
+    let default = has_default.then(|| fragment(tokens, "a default value", |_| false)).transpose()?;
+    Ok(ParameterDecl { name, mode, type_name, default })
+}
+
+pub(super) fn parameter_name(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
+    let is_quoted = matches!(tokens.peek(), Token::Word(word) if word.quote_style.is_some());
+    let name = tokens.name_as_written("a parameter name")?.text;
+    Ok(if is_quoted { name } else { name.to_ascii_lowercase() })
+}
+
+fn mode(tokens: &mut Tokens<'_>) -> Option<ParameterMode> {
+    match (tokens.accept_word("IN"), tokens.accept_word("OUT")) {
+        (true, true) => Some(ParameterMode::InOut),
+        (true, false) => Some(ParameterMode::In),
+        (false, true) => Some(ParameterMode::Out),
+        (false, false) => tokens.accept_word("INOUT").then_some(ParameterMode::InOut),
+    }
+}
+
+/// Reads up to the end of the parameter, or up to a token for which `is_end` returns `true`.
+fn fragment(
+    tokens: &mut Tokens<'_>,
+    description: &str,
+    is_end: fn(&Token) -> bool,
+) -> Result<Fragment, DdlError> {
+    let (start, at, mut depth) = (tokens.start_byte(), tokens.at(), 0);
+    loop {
+        match tokens.peek() {
+            Token::EOF | Token::SemiColon => break,
+            Token::LParen | Token::LBracket => depth += 1,
+            Token::RParen | Token::RBracket if depth > 0 => depth -= 1,
+            token if depth == 0 && (matches!(token, Token::Comma | Token::RParen) || is_end(token)) => break,
+            _ => {}
+        }
+        tokens.skip();
+    }
+    if tokens.start_byte() == start {
+        return Err(tokens.expected(description));
+    }
+    Ok(Fragment { text: tokens.text_from(start).to_string(), at })
+}
+
+/// Reads the quoted body into `procedure`, and returns it with its quotes.
+pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<String, DdlError> {
+    let (start, at) = (tokens.start_byte(), tokens.at());
+    let Token::SingleQuotedString(text) = tokens.peek().clone() else {
+        return Err(tokens.expected("a PL/pgSQL body in dollar quotes, as in $$ BEGIN … END $$"));
+    };
+    tokens.skip();
+    let quoted = tokens.text_from(start);
+    let tag = quoted.strip_prefix('$').and_then(|rest| rest.chars().position(|letter| letter == '$'));
+    let column = at.column + tag.map_or(1, |length| length as u32 + 2);
+    procedure.body = Fragment { text, at: Position { column, ..at } };
+    Ok(quoted.to_string())
+}
+
+/// Parses the name after `LANGUAGE`.
+pub(super) fn language(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
+    if tokens.accept_word("PLPGSQL") || tokens.accept(&Token::SingleQuotedString("plpgsql".to_string())) {
+        return Ok(());
+    }
+    let message = format!("language {} is not supported; use LANGUAGE plpgsql", tokens.found());
+    Err(DdlError::at(tokens.at(), message))
+}

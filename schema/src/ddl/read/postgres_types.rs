@@ -1,0 +1,151 @@
+//! Parses column types and defaults with PostgreSQL's meaning.
+
+use sqlparser::tokenizer::Token;
+
+use super::{
+    super::{
+        DdlError,
+        statement::{Default, Literal, LiteralKind},
+        tokens::Tokens,
+    },
+    columns,
+};
+use crate::{
+    refinement::{DeclaredType, Refinement},
+    types::Type,
+    value::decimal::DECIMAL_SCALE,
+};
+
+/// Parses the type of a column. The prefix `pg_catalog.` selects PostgreSQL's meaning in either dialect.
+pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, DdlError> {
+    if !tokens.accept_schema("pg_catalog") && !tokens.is_postgresql() {
+        return columns::column_type(tokens).map(DeclaredType::from);
+    }
+    let start = tokens.mark();
+    let declared = match distinct_type(tokens)? {
+        Some(declared) => declared,
+        None => {
+            tokens.rewind(start);
+            columns::column_type(tokens)?.into()
+        }
+    };
+    if *tokens.peek() == Token::LBracket || tokens.peek_word("ARRAY") {
+        return Err(DdlError::at(
+            tokens.at(),
+            "an array column is not supported; use JSONB or another table",
+        ));
+    }
+    Ok(declared)
+}
+
+/// Parses a type that VoltDB lacks or interprets differently. Returns `None` for any other type.
+fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlError> {
+    let at = tokens.at();
+    let mut name = tokens.name("a type")?.text;
+    if matches!(name.as_str(), "CHAR" | "CHARACTER") && tokens.accept_word("VARYING") {
+        name = "VARCHAR".to_owned();
+    }
+    let unsupported = |name: &str, alternative: &str| {
+        Err(DdlError::at(at, format!("the column type {name} is not supported; use {alternative}")))
+    };
+    let has_modifier = *tokens.peek() == Token::LParen;
+    let refinement = match name.as_str() {
+        "REAL" | "FLOAT4" => Refinement::Real,
+        "FLOAT" if precision(tokens, 1, 53)?.is_some_and(|bits| bits <= 24) => Refinement::Real,
+        "NUMERIC" | "DECIMAL" | "DEC" if has_modifier => numeric(tokens)?,
+        "VARCHAR" if !has_modifier => Refinement::Varchar,
+        "DATE" => Refinement::Date,
+        "JSON" => Refinement::Json,
+        "JSONB" => Refinement::Jsonb,
+        "TIME" | "TIMETZ" | "TIMESTAMP" | "TIMESTAMPTZ" => {
+            let digits = precision(tokens, 0, 6)?;
+            let has_zone = name.ends_with("TZ")
+                || !tokens.accept_words(&["WITHOUT", "TIME", "ZONE"])
+                    && tokens.accept_words(&["WITH", "TIME", "ZONE"]);
+            match (name.starts_with("TIMESTAMP"), has_zone, digits) {
+                (true, true, None) => return Ok(Some(Type::Timestamp.into())),
+                (true, true, Some(digits)) => Refinement::Timestamp(digits),
+                (true, false, _) => Refinement::LocalTimestamp(digits),
+                (false, false, _) => Refinement::Time(digits),
+                (false, true, _) => return unsupported("TIME WITH TIME ZONE", "TIME or TIMESTAMPTZ"),
+            }
+        }
+        "CHAR" | "CHARACTER" | "BPCHAR" | "NCHAR" => {
+            return unsupported(&name, "VARCHAR(n), which does not pad values with spaces");
+        }
+        "SMALLSERIAL" | "SERIAL2" | "SERIAL4" | "SERIAL8" => {
+            return unsupported(&name, "BIGINT and supply the values");
+        }
+        "INTERVAL" => return unsupported(&name, "a number of seconds"),
+        "XML" | "MACADDR" | "BIT" | "VARBIT" | "TSVECTOR" | "NAME" => return unsupported(&name, "TEXT"),
+        _ => return Ok(None),
+    };
+    Ok(Some(refinement.into()))
+}
+
+fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u64, DdlError> {
+    let at = tokens.at();
+    tokens.number(noun).ok().filter(|number| (min..=max).contains(number)).ok_or_else(|| {
+        DdlError::at(at, format!("this {noun} is not supported; use a {noun} from {min} to {max}"))
+    })
+}
+
+/// Parses an optional `(p)`.
+fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>, DdlError> {
+    if !tokens.accept(&Token::LParen) {
+        return Ok(None);
+    }
+    let precision = bounded(tokens, "precision", min.into(), max.into())?;
+    tokens.expect(&Token::RParen).map(|()| Some(precision as u8))
+}
+
+fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
+    tokens.expect(&Token::LParen)?;
+    let precision = bounded(tokens, "precision", 1, 1000)? as u16;
+    let has_scale = tokens.accept(&Token::Comma);
+    let scale = if has_scale { bounded(tokens, "scale", 0, DECIMAL_SCALE.into())? as u8 } else { 0 };
+    tokens.expect(&Token::RParen).map(|()| Refinement::Numeric { precision, scale })
+}
+
+/// Parses the current time or a constant, which may be parenthesized and have one cast.
+pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+    let at = tokens.at();
+    let is_end = |token: &Token| {
+        matches!(token, Token::Word(_) | Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
+    };
+    default_term(tokens).ok().filter(|_| is_end(tokens.peek())).ok_or_else(|| {
+        DdlError::at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")
+    })
+}
+
+fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
+    const NOW: [&str; 4] = ["NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP", "TRANSACTION_TIMESTAMP"];
+    let (at, mut depth) = (tokens.at(), 0_usize);
+    while tokens.accept(&Token::LParen) {
+        depth += 1;
+    }
+    let mut default = if NOW.iter().any(|word| tokens.accept_word(word)) {
+        depth += usize::from(tokens.accept(&Token::LParen));
+        Default::Now(at)
+    } else if tokens.accept_word("CURRENT_DATE") {
+        Default::Today(at)
+    } else if let Some(truth) = ["FALSE", "TRUE"].iter().position(|word| tokens.accept_word(word)) {
+        Default::PostgreSql(Literal { kind: LiteralKind::Boolean(truth == 1), at }, None)
+    } else {
+        let is_typed = matches!(tokens.peek(), Token::Word(_)) && !tokens.peek_word("NULL");
+        let cast = is_typed.then(|| declared_type(tokens)).transpose()?;
+        Default::PostgreSql(columns::literal(tokens)?, cast)
+    };
+    loop {
+        if let Default::PostgreSql(_, cast @ None) = &mut default
+            && tokens.accept(&Token::DoubleColon)
+        {
+            *cast = Some(declared_type(tokens)?);
+        }
+        if depth == 0 {
+            return Ok(default);
+        }
+        tokens.expect(&Token::RParen)?;
+        depth -= 1;
+    }
+}
