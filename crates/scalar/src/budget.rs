@@ -82,6 +82,7 @@ impl PlanBudget {
         self.0.steps.get() > PLAN_STEPS_MAX || self.bytes() > PLAN_BYTES_MAX
     }
 
+    /// Charges work. Fails if a limit is exceeded or the callback fails.
     pub fn spend(&self, steps: usize) -> Result<()> {
         let total = self.0.steps.get().saturating_add(steps);
         self.0.steps.set(total);
@@ -100,11 +101,13 @@ impl PlanBudget {
         (self.0.watch.borrow_mut())(Usage { rows, bytes: self.bytes() })
     }
 
+    /// Charges memory, and the work of filling it.
     pub fn hold(&self, bytes: usize) -> Result<()> {
         self.0.bytes.set(self.bytes() + bytes);
         self.spend(bytes / (REPORT_BYTES / REPORT_STEPS))
     }
 
+    /// Refunds memory that was charged with [`PlanBudget::hold`].
     pub fn release(&self, bytes: usize) {
         self.0.bytes.set(self.bytes() - bytes);
     }
@@ -131,6 +134,7 @@ pub struct Budget<'a> {
 }
 
 impl<'a> Budget<'a> {
+    /// Creates a budget that allows `bytes_max` of memory and reports to `watch`.
     pub fn new(bytes_max: usize, watch: &'a mut dyn FnMut(Usage) -> Result<()>) -> Budget<'a> {
         Budget {
             watch,
@@ -144,16 +148,26 @@ impl<'a> Budget<'a> {
         }
     }
 
+    /// Returns the memory limit.
     pub fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
+    /// Charges work. Fails if a report is due and the callback fails.
     #[inline(always)]
     pub fn spend(&mut self, steps: usize) -> Result<()> {
         self.steps += steps;
         if self.steps < REPORT_STEPS { Ok(()) } else { self.report() }
     }
 
+    /// Reports the remaining work at the end of a statement unless it is negligible, so that many short
+    /// statements cannot evade the work limit of their transaction.
+    #[inline]
+    pub fn finish(&mut self) -> Result<()> {
+        if self.steps < REPORT_STEPS / 16 { Ok(()) } else { self.report() }
+    }
+
+    /// Reports the usage to the callback now.
     #[cold]
     pub fn report(&mut self) -> Result<()> {
         self.report_at_bytes = (self.bytes + REPORT_BYTES).min(self.bytes_max);
@@ -161,6 +175,7 @@ impl<'a> Budget<'a> {
         (self.watch)(usage).inspect_err(|_| self.is_exhausted = true)
     }
 
+    /// Charges memory, and the work of filling it. Fails if the memory limit is exceeded.
     #[inline]
     pub fn hold(&mut self, bytes: usize) -> Result<()> {
         self.bytes += bytes;
@@ -168,6 +183,7 @@ impl<'a> Budget<'a> {
         if self.bytes <= self.report_at_bytes { Ok(()) } else { self.check_memory() }
     }
 
+    /// Refunds memory that was charged with [`Budget::hold`].
     pub fn release(&mut self, bytes: usize) {
         self.bytes -= bytes;
     }
@@ -246,6 +262,7 @@ fn is_only_reference(datum: &Datum) -> bool {
         Datum::Text(text) => Arc::strong_count(&Arc::<str>::from(text.clone())) == 2,
         Datum::Binary(bytes) => Arc::strong_count(bytes) == 1,
         Datum::Array(elements) => Arc::strong_count(elements) == 1,
+        Datum::Jsonb(json) => !json.is_shared(),
         _ => false,
     }
 }
@@ -262,6 +279,7 @@ pub fn steps_of(row: &[Datum]) -> usize {
     row.iter().map(Datum::steps).sum()
 }
 
+/// Fails if an array of this size would exceed the limit.
 pub fn check_array(bytes: usize) -> Result<()> {
     if bytes > ARRAY_BYTES_MAX {
         let message = format!("an array would exceed {} MiB: use rows instead", ARRAY_BYTES_MAX >> 20);

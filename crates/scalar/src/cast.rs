@@ -106,6 +106,14 @@ pub fn arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum
     general_arithmetic(op, left, right)
 }
 
+/// Converts a number to an operand of VoltDB's arithmetic.
+pub(crate) fn operand(number: &Datum) -> Result<value::Value> {
+    match number.to_value() {
+        value::Value::Varchar(_) => Err(ArithmeticError::TooLarge(Type::Decimal).into()),
+        value => Ok(value),
+    }
+}
+
 fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<Datum> {
     let too_large = || SqlError::from(ArithmeticError::TooLarge(Type::Timestamp));
     let sign = if op == ArithmeticOp::Subtract { -1.0 } else { 1.0 };
@@ -113,17 +121,12 @@ fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<D
     Ok(match (left, right) {
         (Datum::Null, _) | (_, Datum::Null) => Datum::Null,
         (Datum::Timestamp(left), Datum::Timestamp(right)) => {
-            Datum::Interval(Interval { months: 0, micros: left.checked_sub(*right).ok_or_else(too_large)? })
+            Datum::Interval(Interval::from_micros(left.checked_sub(*right).ok_or_else(too_large)?))
         }
         (Datum::Timestamp(micros), Datum::Interval(interval))
         | (Datum::Interval(interval), Datum::Timestamp(micros)) => time::add(*micros, signed(*interval)?)?,
         (Datum::Interval(left), Datum::Interval(right)) => {
-            let right = signed(*right)?;
-            let months = left.months.checked_add(right.months).ok_or_else(too_large)?;
-            Datum::Interval(Interval {
-                months,
-                micros: left.micros.checked_add(right.micros).ok_or_else(too_large)?,
-            })
+            Datum::Interval(left.plus(signed(*right)?).map_err(|_| too_large())?)
         }
         (Datum::Interval(interval), number) | (number, Datum::Interval(interval)) => {
             let factor = match op {
@@ -138,20 +141,24 @@ fn general_arithmetic(op: ArithmeticOp, left: &Datum, right: &Datum) -> Result<D
         (
             Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
             Datum::Integer(_) | Datum::Float(_) | Datum::Decimal(_),
-        ) => Datum::from(&value::arithmetic(op, &left.to_value(), &right.to_value())?),
+        ) => Datum::from(&value::arithmetic(op, &operand(left)?, &operand(right)?)?),
         _ => return Err(SqlError::new(ErrorKind::Type, "invalid operand types for arithmetic")),
     })
 }
 
 /// Multiplies an interval by `factor`, converting fractional months at 30 days each. Returns `None` on
 /// overflow.
-pub fn scale(interval: Interval, factor: f64) -> Option<Interval> {
+pub(crate) fn scale(interval: Interval, factor: f64) -> Option<Interval> {
+    let micros = i64::try_from(Interval { months: 0, ..interval }.length_us()).ok()?;
     if factor.fract() == 0.0 && factor.abs() < 1e18 {
         let months = i64::from(interval.months).checked_mul(factor as i64)?.try_into().ok()?;
-        return Some(Interval { months, micros: interval.micros.checked_mul(factor as i64)? });
+        return Some(Interval { months, days: 0, micros: micros.checked_mul(factor as i64)? });
     }
     let months = f64::from(interval.months) * factor;
-    let micros = (interval.micros as f64 * factor + months.fract() * 30.0 * MICROS_PER_DAY as f64).round();
-    (months.abs() < 2e9 && micros.abs() < 9e18)
-        .then_some(Interval { months: months as i32, micros: micros as i64 })
+    let micros = (micros as f64 * factor + months.fract() * 30.0 * MICROS_PER_DAY as f64).round();
+    (months.abs() < 2e9 && micros.abs() < 9e18).then_some(Interval {
+        months: months as i32,
+        days: 0,
+        micros: micros as i64,
+    })
 }

@@ -1,6 +1,7 @@
 //! `Datum`, the runtime representation of SQL values. It is cheap to clone. Unlike a column value, it has a
 //! single integer width and can also be a boolean, an interval or an array.
 
+use crate::Numeric;
 use smol_str::SmolStr;
 use std::{
     cmp::Ordering,
@@ -25,7 +26,7 @@ pub enum Datum {
     /// An integer of any width.
     Integer(i64),
     Float(f64),
-    Decimal(Decimal),
+    Decimal(Numeric),
     /// Microseconds since 1970-01-01 UTC. A DATE is represented by its midnight.
     Timestamp(i64),
     Interval(Interval),
@@ -33,19 +34,28 @@ pub enum Datum {
     Binary(Arc<[u8]>),
     /// A one-dimensional array.
     Array(Arc<[Datum]>),
+    Jsonb(crate::postgres::json::Jsonb),
 }
 
-/// A time span. Months are stored separately because their length varies.
+/// A time span. Months and days are stored separately because their length varies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Interval {
     pub months: i32,
+    /// Calendar days. VoltDB conventions count days in `micros` instead.
+    pub days: i32,
     pub micros: i64,
 }
 
 impl Interval {
+    /// Creates an interval without months or calendar days.
+    pub const fn from_micros(micros: i64) -> Interval {
+        Interval { months: 0, days: 0, micros }
+    }
+
     /// Returns the length in microseconds, counting a month as 30 days.
     pub fn length_us(self) -> i128 {
-        i128::from(self.months) * 30 * i128::from(MICROS_PER_DAY) + i128::from(self.micros)
+        let days = i128::from(self.months) * 30 + i128::from(self.days);
+        days * i128::from(MICROS_PER_DAY) + i128::from(self.micros)
     }
 }
 
@@ -81,9 +91,43 @@ impl Datum {
         }
     }
 
+    /// Returns an integer or DECIMAL as an exact number, and 0 for types without such a value.
+    #[inline]
+    pub fn numeric(&self) -> Numeric {
+        if let Datum::Decimal(number) = self { number.clone() } else { self.integer().into() }
+    }
+
+    /// Returns whether the values are equal and also print the same, unlike 1.0 and 1.00.
+    pub fn is_identical(&self, other: &Datum) -> bool {
+        match (self, other) {
+            (Datum::Decimal(a), Datum::Decimal(b)) => a.scale() == b.scale() && a == b,
+            (Datum::Float(a), Datum::Float(b)) => a.to_bits() == b.to_bits(),
+            (Datum::Interval(a), Datum::Interval(b)) => a == b,
+            (Datum::Jsonb(a), Datum::Jsonb(b)) => **a == **b,
+            (Datum::Array(a), Datum::Array(b)) => {
+                a.len() == b.len() && a.iter().zip(b.iter()).all(|(a, b)| a.is_identical(b))
+            }
+            _ => self == other,
+        }
+    }
+
+    /// Returns the interval, or zero for other types.
+    pub fn interval(&self) -> Interval {
+        if let Datum::Interval(interval) = self { *interval } else { Interval::default() }
+    }
+
     /// Returns the string, or an empty string for other types.
     pub fn as_str(&self) -> &str {
-        if let Datum::Text(text) = self { text } else { "" }
+        match self {
+            Datum::Text(text) => text,
+            Datum::Jsonb(json) => json,
+            _ => "",
+        }
+    }
+
+    /// Returns the bytes of a binary value or a string, or an empty slice for other types.
+    pub fn as_bytes(&self) -> &[u8] {
+        if let Datum::Binary(bytes) = self { bytes } else { self.as_str().as_bytes() }
     }
 
     /// Returns the elements of an array, or an empty slice for other types.
@@ -97,15 +141,20 @@ impl Datum {
     }
 
     /// Converts to a column value. Booleans become 0 or 1, and intervals and arrays become strings.
+    ///
+    /// A DECIMAL is rounded to 12 places. If it is too large, it becomes a string, which a DECIMAL column
+    /// rejects as out of range.
     pub fn to_value(&self) -> Value {
         match self {
             Datum::Null => Value::Null,
             Datum::Boolean(flag) => Value::TinyInt((*flag).into()),
             Datum::Integer(number) => Value::BigInt(*number),
             Datum::Float(number) => Value::Float(*number),
-            Datum::Decimal(number) => Value::Decimal(*number),
+            Datum::Decimal(number) => {
+                number.to_decimal().map_or_else(|| Value::Varchar(number.to_string()), Value::Decimal)
+            }
             Datum::Timestamp(micros) => Value::Timestamp(*micros),
-            Datum::Text(text) => Value::Varchar(text.to_string()),
+            Datum::Text(_) | Datum::Jsonb(_) => Value::Varchar(self.as_str().to_string()),
             Datum::Binary(bytes) => Value::Varbinary(bytes.to_vec()),
             Datum::Interval(_) | Datum::Array(_) => Value::Varchar(self.to_string()),
         }
@@ -114,11 +163,18 @@ impl Datum {
     /// Returns the approximate memory size in bytes.
     #[inline]
     pub fn bytes(&self) -> usize {
+        // Direct recursion would prevent inlining.
+        #[inline(never)]
+        fn array_bytes(elements: &[Datum]) -> usize {
+            bytes_of(elements)
+        }
         size_of::<Datum>()
             + match self {
                 Datum::Text(text) if text.is_heap_allocated() => text.len(),
                 Datum::Binary(bytes) => bytes.len(),
-                Datum::Array(elements) => bytes_of(elements),
+                Datum::Decimal(number) => number.extra_bytes(),
+                Datum::Array(elements) => array_bytes(elements),
+                Datum::Jsonb(json) => json.heap_bytes(),
                 _ => 0,
             }
     }
@@ -135,6 +191,7 @@ impl Datum {
         match self {
             Datum::Text(text) => text.len() > Datum::SMALL_BYTES_MAX,
             Datum::Binary(bytes) => bytes.len() > Datum::SMALL_BYTES_MAX,
+            Datum::Jsonb(json) => json.heap_bytes() > Datum::SMALL_BYTES_MAX,
             other => matches!(other, Datum::Array(_)),
         }
     }
@@ -151,6 +208,7 @@ impl Datum {
             Datum::Text(_) => 7,
             Datum::Binary(_) => 8,
             Datum::Array(_) => 9,
+            Datum::Jsonb(_) => 10,
         }
     }
 
@@ -162,13 +220,18 @@ impl Datum {
             (Datum::Interval(a), Datum::Interval(b)) => a.length_us().cmp(&b.length_us()),
             (Datum::Text(a), Datum::Text(b)) => a.cmp(b),
             (Datum::Binary(a), Datum::Binary(b)) => a.cmp(b),
-            (Datum::Array(a), Datum::Array(b)) => a.cmp(b),
+            // NULL elements sort last.
+            (Datum::Array(a), Datum::Array(b)) => {
+                a.iter().map(|it| (it.is_null(), it)).cmp(b.iter().map(|it| (it.is_null(), it)))
+            }
+            (Datum::Jsonb(a), Datum::Jsonb(b)) => a.key().cmp(b.key()),
             _ => self.rank().cmp(&other.rank()),
         }
     }
 }
 
 /// Returns the approximate memory size of a row in bytes.
+#[inline]
 pub fn bytes_of(row: &[Datum]) -> usize {
     row.iter().map(Datum::bytes).sum()
 }
@@ -222,6 +285,7 @@ impl Datum {
             Datum::Text(text) => text.hash(state),
             Datum::Binary(bytes) => bytes.hash(state),
             Datum::Array(elements) => elements.hash(state),
+            Datum::Jsonb(json) => json.key().hash(state),
         }
     }
 }
@@ -230,7 +294,7 @@ impl From<&Value> for Datum {
     fn from(value: &Value) -> Datum {
         match value {
             Value::Float(number) => Datum::Float(*number),
-            Value::Decimal(number) => Datum::Decimal(*number),
+            Value::Decimal(number) => Datum::from(*number),
             Value::Varchar(text) => Datum::text(text),
             Value::Varbinary(bytes) => Datum::Binary(bytes.as_slice().into()),
             Value::Timestamp(micros) => Datum::Timestamp(*micros),
@@ -242,6 +306,18 @@ impl From<&Value> for Datum {
 impl From<i64> for Datum {
     fn from(number: i64) -> Datum {
         Datum::Integer(number)
+    }
+}
+
+impl From<Numeric> for Datum {
+    fn from(number: Numeric) -> Datum {
+        Datum::Decimal(number)
+    }
+}
+
+impl From<Decimal> for Datum {
+    fn from(number: Decimal) -> Datum {
+        Datum::Decimal(number.into())
     }
 }
 
@@ -302,7 +378,8 @@ impl fmt::Display for Interval {
     /// Formats the interval in PostgreSQL's style, such as `1 year 2 mons 3 days 04:05:06.5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (years, months) = (i64::from(self.months / 12), i64::from(self.months % 12));
-        let counts = [(years, "year"), (months, "mon"), (self.micros / MICROS_PER_DAY, "day")];
+        let days = i64::from(self.days) + self.micros / MICROS_PER_DAY;
+        let counts = [(years, "year"), (months, "mon"), (days, "day")];
         let counts = counts.into_iter().filter(|(count, _)| *count != 0);
         let mut parts: Vec<String> = counts
             .map(|(count, unit)| format!("{count} {unit}{}", if count == 1 { "" } else { "s" }))

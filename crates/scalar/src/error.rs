@@ -15,6 +15,8 @@ pub struct SqlError {
     /// Position in the SQL text, if known.
     pub position: Option<Position>,
     pub message: String,
+    /// The SQLSTATE, if it is more specific than `kind`. See [`SqlError::sqlstate`].
+    pub state: Option<[u8; 5]>,
 }
 
 /// The error category, which front ends map to protocol error codes.
@@ -53,11 +55,50 @@ pub enum Constraint {
     Other,
 }
 
+/// The default SQLSTATE of each kind. The first kind of a class also covers the other codes of that class.
+const STATES: &[(ErrorKind, &str)] = &[
+    (ErrorKind::Unsupported, "0A000"),
+    (ErrorKind::Value, "22000"),
+    (ErrorKind::DivisionByZero, "22012"),
+    (ErrorKind::Constraint(Constraint::Other), "23000"),
+    (ErrorKind::Constraint(Constraint::NotNull), "23502"),
+    (ErrorKind::Constraint(Constraint::Unique), "23505"),
+    (ErrorKind::Conflict, "40001"),
+    (ErrorKind::Type, "42804"),
+    (ErrorKind::Syntax, "42601"),
+    (ErrorKind::UnknownColumn, "42703"),
+    (ErrorKind::UnknownFunction, "42883"),
+    (ErrorKind::UnknownTable, "42P01"),
+    (ErrorKind::Busy, "53000"),
+    (ErrorKind::Limit, "54000"),
+    (ErrorKind::Cancellation, "57014"),
+];
+
 impl SqlError {
     /// Creates an error without a position.
     #[cold]
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> SqlError {
-        SqlError { kind, position: None, message: message.into() }
+        SqlError { kind, position: None, message: message.into(), state: None }
+    }
+
+    /// Creates an error with a SQLSTATE from appendix A of the PostgreSQL manual.
+    #[cold]
+    pub fn coded(state: &str, message: impl Into<String>) -> SqlError {
+        let exact = STATES.iter().find(|(_, known)| *known == state);
+        let similar = exact.or_else(|| STATES.iter().find(|(_, known)| known.get(..2) == state.get(..2)));
+        SqlError::new(similar.map_or(ErrorKind::Value, |(kind, _)| *kind), message).with_state(state)
+    }
+
+    /// Sets the SQLSTATE, which has five characters.
+    pub fn with_state(self, state: &str) -> SqlError {
+        SqlError { state: state.as_bytes().try_into().ok(), ..self }
+    }
+
+    /// Returns the SQLSTATE that was set, or else the default for the error's kind.
+    pub fn sqlstate(&self) -> &str {
+        let exact = self.state.as_ref().and_then(|state| str::from_utf8(state).ok());
+        let default = STATES.iter().find(|(kind, _)| *kind == self.kind).map(|(_, state)| *state);
+        exact.or(default).unwrap_or("XX000")
     }
 
     /// Creates an error for an invalid input to a function or conversion.
@@ -66,6 +107,7 @@ impl SqlError {
         SqlError::new(ErrorKind::Value, message)
     }
 
+    /// Creates an error for a malformed or invalid statement.
     pub fn syntax(message: impl Into<String>) -> SqlError {
         SqlError::new(ErrorKind::Syntax, message)
     }
@@ -73,6 +115,12 @@ impl SqlError {
     /// Creates the error "`feature` is not supported".
     pub fn unsupported(feature: impl fmt::Display) -> SqlError {
         SqlError::new(ErrorKind::Unsupported, format!("{feature} is not supported"))
+    }
+
+    /// Prefixes the message with the row, line or statement in which the error occurred.
+    #[cold]
+    pub fn within(self, location: impl fmt::Display) -> SqlError {
+        SqlError { message: format!("{location}: {}", self.message), ..self }
     }
 
     /// Sets the position unless one is already set. Ignores spans at line 0, which the parser uses for
@@ -114,4 +162,5 @@ impl From<ArithmeticError> for SqlError {
     }
 }
 
+/// The result of parsing, planning or executing SQL.
 pub type Result<T> = std::result::Result<T, SqlError>;

@@ -1,6 +1,6 @@
 //! Extension points through which a front end adds virtual tables, functions and types.
 
-use crate::{Column, Datum, Function, ResultSet, SqlError, SqlType};
+use crate::{Column, Datum, Function, ResultSet, SqlError, SqlType, budget::Budget};
 use std::{fmt, sync::Arc};
 
 /// A provider of additional tables, functions and types. All names are passed in lowercase.
@@ -40,7 +40,7 @@ pub trait Extension: Send + Sync {
 /// The lazily produced rows of a table function.
 pub type RowIterator = Box<dyn Iterator<Item = Vec<Datum>>>;
 
-type TableCode = dyn Fn(&[Datum]) -> Result<RowIterator, SqlError> + Send + Sync;
+type TableCode = dyn Fn(&[Datum], &mut Budget<'_>) -> Result<RowIterator, SqlError> + Send + Sync;
 
 /// A set-returning function.
 #[derive(Clone)]
@@ -49,6 +49,8 @@ pub struct TableFunction {
     pub parameters: Vec<SqlType>,
     pub columns: Vec<Column>,
     pub code: Arc<TableCode>,
+    /// Whether `code` is also called with NULL arguments.
+    pub takes_nulls: bool,
 }
 
 impl TableFunction {
@@ -60,18 +62,30 @@ impl TableFunction {
         columns: Vec<Column>,
         code: impl Fn(&[Datum]) -> Result<RowIterator, SqlError> + Send + Sync + 'static,
     ) -> TableFunction {
-        TableFunction { name: name.to_string(), parameters, columns, code: Arc::new(code) }
+        let code: Arc<TableCode> = Arc::new(move |arguments, _| code(arguments));
+        TableFunction { name: name.to_string(), parameters, columns, code, takes_nulls: false }
+    }
+
+    /// Calls the function.
+    pub fn rows(&self, arguments: &[Datum], budget: &mut Budget<'_>) -> Result<RowIterator, SqlError> {
+        if !self.takes_nulls && arguments.iter().any(Datum::is_null) {
+            return Ok(Box::new(std::iter::empty()));
+        }
+        (self.code)(arguments, budget)
     }
 
     /// Combines two functions into one that returns their rows side by side, padding the shorter result with
     /// NULLs. The parameter lists are concatenated.
     pub fn zip(self, other: TableFunction) -> TableFunction {
         let (count, widths) = (self.parameters.len(), [self.columns.len(), other.columns.len()]);
-        let (left, right) = (self.code, other.code);
+        let (left, right) = (self.clone(), other.clone());
         let (parameters, columns) =
             ([self.parameters, other.parameters].concat(), [self.columns, other.columns].concat());
-        TableFunction::new(&self.name, parameters, columns, move |arguments| {
-            let mut both = [left(&arguments[..count])?.fuse(), right(&arguments[count..])?.fuse()];
+        let code: Arc<TableCode> = Arc::new(move |arguments, budget| {
+            let mut both = [
+                left.rows(&arguments[..count], budget)?.fuse(),
+                right.rows(&arguments[count..], budget)?.fuse(),
+            ];
             Ok(Box::new(std::iter::from_fn(move || {
                 let rows = both.each_mut().map(Iterator::next);
                 let has_more = rows.iter().any(Option::is_some);
@@ -81,7 +95,8 @@ impl TableFunction {
                     .flat_map(|(row, width)| row.unwrap_or(vec![Datum::Null; width]));
                 has_more.then(|| filled.collect())
             })))
-        })
+        });
+        TableFunction { name: self.name, parameters, columns, code, takes_nulls: true }
     }
 }
 

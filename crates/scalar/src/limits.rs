@@ -9,6 +9,9 @@ pub const STATEMENTS_MAX: usize = 1_000;
 /// Maximum number of parameters in a script, the same as in VoltDB.
 pub const PARAMETERS_MAX: usize = 1_025;
 
+/// Maximum number of parameters under PostgreSQL conventions, the same as in its wire protocol.
+pub const POSTGRES_PARAMETERS_MAX: usize = 65_535;
+
 /// Maximum number of words and operators in a statement, excluding literals and punctuation. A chain such as
 /// `a OR b OR …` parses into a tree of the same depth, and dropping that tree uses stack space.
 pub const WORDS_MAX: usize = 3_000;
@@ -30,10 +33,10 @@ pub const NAME_BYTES_MAX: usize = 256;
 pub const COLUMNS_MAX: usize = 4_096;
 
 /// Maximum parsing and planning work per budget, equivalent to a few seconds.
-pub const PLAN_STEPS_MAX: usize = 400_000_000;
+pub(crate) const PLAN_STEPS_MAX: usize = 400_000_000;
 
 /// Maximum estimated size of the syntax trees and plans per budget.
-pub const PLAN_BYTES_MAX: usize = 512 << 20;
+pub(crate) const PLAN_BYTES_MAX: usize = 512 << 20;
 
 /// Maximum size of an array, about two million numbers. Operations on a single value cannot be interrupted.
 pub const ARRAY_BYTES_MAX: usize = 64 << 20;
@@ -55,3 +58,7 @@ pub const CHANGED_ROWS_MAX: usize = 100_000;
 /// Maximum total size of the old and new versions of the changed rows, across all partitions. They are held
 /// in memory and written to a single log record.
 pub const CHANGED_BYTES_MAX: usize = 32 << 20;
+
+/// Maximum total size of the rows that the statements of a read-write transaction return. It is below the
+/// response size limits of all ports, so that the result of a committed transaction can be sent.
+pub const RETURNED_BYTES_MAX: usize = 40 << 20;

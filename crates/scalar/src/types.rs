@@ -4,8 +4,9 @@ use crate::Datum;
 use std::fmt;
 use tollgate_schema::{
     codec::RowWriter,
+    refinement::{DeclaredType, Refinement},
     types::{Type, VALUE_BYTES_MAX},
-    value::Value,
+    value::{NULL_FLOAT, Value},
 };
 
 /// The type of an expression. Numeric types are declared in widening order.
@@ -21,13 +22,30 @@ pub enum SqlType {
     /// An object ID in an extension's catalog, such as `regclass`. It behaves like an integer. The extension
     /// uses the payload to identify the kind of object.
     Reference(u8),
+    /// PostgreSQL's object ID, an unsigned 32-bit integer.
+    Oid,
     BigInt,
     Decimal,
+    /// A single-precision number, represented by the equal `Datum::Float`.
+    Real,
     Float,
     Date,
+    /// A timestamp without time zone.
+    LocalTimestamp,
+    /// A point in time, which PostgreSQL calls a timestamp with time zone.
     Timestamp,
+    /// A time of day, represented by a `Datum::Timestamp` on 1970-01-01.
+    Time,
     Interval,
+    /// PostgreSQL's `character varying`. VoltDB's VARCHAR is `Text`.
+    Varchar,
+    /// PostgreSQL's type for identifiers.
+    Name,
     Text,
+    /// A string that is valid JSON.
+    Json,
+    /// A string of JSON in canonical form.
+    Jsonb,
     /// A string in the canonical form of a UUID.
     Uuid,
     Binary,
@@ -41,9 +59,10 @@ impl SqlType {
     /// Returns the array type with this element type. An array type is returned unchanged.
     pub fn array(self) -> SqlType {
         use SqlType::*;
-        static ELEMENTS: [SqlType; 14] = [
-            Unknown, Boolean, TinyInt, SmallInt, Integer, BigInt, Decimal, Float, Date, Timestamp, Interval,
-            Text, Uuid, Binary,
+        #[rustfmt::skip]
+        static ELEMENTS: &[SqlType] = &[
+            Unknown, Boolean, TinyInt, SmallInt, Integer, Oid, BigInt, Decimal, Real, Float, Date,
+            LocalTimestamp, Timestamp, Time, Interval, Varchar, Name, Text, Json, Jsonb, Uuid, Binary,
         ];
         let own = if let Reference(_) = self { BigInt } else { self };
         ELEMENTS.iter().find(|element| **element == own).map_or(self, Array)
@@ -58,17 +77,36 @@ impl SqlType {
         }
     }
 
+    /// Returns whether values are represented by `Datum::Integer`.
     pub fn is_integer(self) -> bool {
         (SqlType::TinyInt..=SqlType::BigInt).contains(&self)
     }
 
+    /// Returns whether this is an integer, decimal or floating-point type.
     pub fn is_number(self) -> bool {
         (SqlType::TinyInt..=SqlType::Float).contains(&self)
     }
 
     /// Returns whether this is DATE or TIMESTAMP.
     pub fn is_datetime(self) -> bool {
-        matches!(self, SqlType::Date | SqlType::Timestamp)
+        matches!(self, SqlType::Date | SqlType::LocalTimestamp | SqlType::Timestamp)
+    }
+
+    /// Returns whether this is one of the character string types.
+    pub fn is_string(self) -> bool {
+        (SqlType::Varchar..=SqlType::Text).contains(&self)
+    }
+
+    /// Returns the type that has the same representation under VoltDB conventions.
+    pub fn voltdb(self) -> SqlType {
+        match self {
+            SqlType::Oid => SqlType::BigInt,
+            SqlType::Real => SqlType::Float,
+            SqlType::LocalTimestamp | SqlType::Time => SqlType::Timestamp,
+            SqlType::Varchar | SqlType::Name | SqlType::Json | SqlType::Jsonb => SqlType::Text,
+            SqlType::Array(element) => element.voltdb().array(),
+            other => other,
+        }
     }
 
     /// Returns the type of a value. Strings are `Unknown`, like string literals.
@@ -82,6 +120,7 @@ impl SqlType {
             Datum::Timestamp(_) => SqlType::Timestamp,
             Datum::Interval(_) => SqlType::Interval,
             Datum::Binary(_) => SqlType::Binary,
+            Datum::Jsonb(_) => SqlType::Jsonb,
             Datum::Array(elements) => elements.iter().map(SqlType::of).max().unwrap_or_default().array(),
         }
     }
@@ -103,7 +142,7 @@ impl SqlType {
 
     /// Returns a column type that can store any value of this type after [`Datum::to_value`].
     pub fn column_type(self) -> Type {
-        match self {
+        match self.voltdb() {
             SqlType::Boolean => Type::Boolean,
             SqlType::Uuid => Type::Uuid,
             SqlType::TinyInt => Type::TinyInt,
@@ -114,9 +153,7 @@ impl SqlType {
             SqlType::Float => Type::Float,
             SqlType::Date | SqlType::Timestamp => Type::Timestamp,
             SqlType::Binary => Type::Varbinary { max: VALUE_BYTES_MAX },
-            SqlType::Unknown | SqlType::Text | SqlType::Interval | SqlType::Vector | SqlType::Array(_) => {
-                Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true }
-            }
+            _ => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
         }
     }
 
@@ -166,11 +203,29 @@ impl From<Type> for SqlType {
     }
 }
 
+impl From<DeclaredType> for SqlType {
+    /// Returns the type of a column with PostgreSQL's conventions.
+    fn from(DeclaredType { storage, refinement }: DeclaredType) -> SqlType {
+        match (refinement, storage) {
+            (Some(Refinement::Real), _) => SqlType::Real,
+            (Some(Refinement::Date), _) => SqlType::Date,
+            (Some(Refinement::Time(_)), _) => SqlType::Time,
+            (Some(Refinement::LocalTimestamp(_)), _) => SqlType::LocalTimestamp,
+            (Some(Refinement::Json), _) => SqlType::Json,
+            (Some(Refinement::Jsonb), _) => SqlType::Jsonb,
+            (None, tollgate_schema::types::TEXT) => SqlType::Text,
+            (_, Type::Varchar { .. }) => SqlType::Varchar,
+            _ => storage.into(),
+        }
+    }
+}
+
 impl fmt::Display for SqlType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             SqlType::Unknown | SqlType::Text => f.write_str("VARCHAR"),
             SqlType::Binary => f.write_str("VARBINARY"),
+            SqlType::LocalTimestamp => f.write_str("TIMESTAMP WITHOUT TIME ZONE"),
             SqlType::Reference(_) => f.write_str("OID"),
             SqlType::Array(element) => write!(f, "{element}[]"),
             other => f.write_str(&format!("{other:?}").to_uppercase()),
@@ -185,7 +240,7 @@ pub struct Column {
     /// Never `Unknown`.
     pub sql_type: SqlType,
     /// The declared type, including its length, if the value comes directly from a table column.
-    pub declared: Option<Type>,
+    pub declared: Option<DeclaredType>,
 }
 
 impl Column {
@@ -195,7 +250,25 @@ impl Column {
 
     /// Returns the equivalent table column type, for protocols that support only those types.
     pub fn column_type(&self) -> Type {
-        self.declared.unwrap_or_else(|| self.sql_type.column_type())
+        self.declared.map_or_else(|| self.sql_type.column_type(), |declared| declared.storage)
+    }
+
+    /// Checks that [`Column::value`] can represent a number, which is not always so under PostgreSQL's
+    /// conventions. VoltDB reserves the lowest values for NULL and limits the size of a DECIMAL.
+    #[inline]
+    pub fn check(&self, datum: &Datum) -> crate::error::Result<()> {
+        let column_type = self.column_type();
+        let is_out_of_range = match datum {
+            Datum::Integer(number) => !column_type.can_hold(*number),
+            Datum::Float(number) => *number <= NULL_FLOAT,
+            Datum::Decimal(number) => number.to_decimal().is_none(),
+            _ => false,
+        };
+        if is_out_of_range {
+            let message = format!("result {} is out of range for {column_type}; cast it to text", self.name);
+            return Err(crate::SqlError::coded("22003", message));
+        }
+        Ok(())
     }
 
     /// Converts `datum` to a value of [`Column::column_type`].

@@ -15,7 +15,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("array_upper", "int2vector, bigint -> integer", |a| Ok(bound(a, a[0].elements().len() as i64 - 1))),
     ("array_lower", "int2vector, bigint -> integer", |a| Ok(bound(a, 0))),
     ("_element", "array, bigint -> element", |a| {
-        let index = usize::try_from(a[1].integer() - 1).ok();
+        let index = usize::try_from(a[1].integer().saturating_sub(1)).ok();
         Ok(index.and_then(|index| a[0].elements().get(index)).cloned().unwrap_or_default())
     }),
     ("array_cat", "array, same => same", |a| {
@@ -50,7 +50,7 @@ pub(super) const METERED: &[MeteredEntry] = &[("string_to_array", "text, text ->
 })];
 
 /// Returns `bound`, or NULL if the array is empty or the requested dimension is not 1.
-fn bound(arguments: &[Datum], bound: i64) -> Datum {
+pub(crate) fn bound(arguments: &[Datum], bound: i64) -> Datum {
     (arguments[1].integer() == 1 && !arguments[0].elements().is_empty()).then_some(bound).into()
 }
 

@@ -3,12 +3,12 @@
 //! Functions depend only on their arguments, so they return the same result on every node. Short-circuiting
 //! forms such as COALESCE and DECODE are implemented in the planner.
 
-mod array;
+pub(crate) mod array;
 mod json;
 mod number;
-mod pattern;
+pub(crate) mod pattern;
 mod regex;
-mod text;
+pub(crate) mod text;
 pub mod time;
 
 pub use array::table_function;
@@ -21,11 +21,11 @@ type Code = dyn Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync;
 
 /// A built-in function: space-separated names, a signature in the format of [`Function::new`], and the
 /// implementation.
-type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datum>);
+pub(crate) type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datum>);
 
 /// A built-in function that charges the budget for its own work. A plain `Entry` is charged only for the size
 /// of its arguments and result, so its work must be proportional to that size.
-type MeteredEntry = (&'static str, &'static str, fn(&[Datum], &mut Budget<'_>) -> Result<Datum>);
+pub(crate) type MeteredEntry = (&'static str, &'static str, fn(&[Datum], &mut Budget<'_>) -> Result<Datum>);
 
 const ENTRIES: [&[Entry]; 4] = [number::ENTRIES, text::ENTRIES, time::ENTRIES, array::ENTRIES];
 const METERED: [&[MeteredEntry]; 4] = [pattern::METERED, time::METERED, json::METERED, array::METERED];
@@ -113,6 +113,23 @@ impl Function {
         }
     }
 
+    /// Creates a function with fixed types, whose result is NULL if any argument is NULL.
+    pub fn typed(
+        name: &str,
+        parameters: &[SqlType],
+        result: SqlType,
+        code: impl Fn(&[Datum], &mut Budget<'_>) -> Result<Datum> + Send + Sync + 'static,
+    ) -> Function {
+        Function {
+            name: name.to_string(),
+            parameters: parameters.iter().copied().map(Pattern::Type).collect(),
+            arity: (parameters.len(), parameters.len()),
+            result: Pattern::Type(result),
+            takes_nulls: false,
+            code: Arc::new(code),
+        }
+    }
+
     /// Overrides the return type, for types that have no name in signatures.
     pub fn with_return_type(self, sql_type: SqlType) -> Function {
         Function { result: Pattern::Type(sql_type), ..self }
@@ -195,14 +212,15 @@ mod tests {
     fn functions_do_not_panic_on_extreme_arguments() {
         let texts =
             ["", "é", "a.b[0]", "%_\\", "{\"a\":[1]}", "(", "Europe/Vienna", "-9223372036854775807", "1 day"];
-        let integers = [0, 1, -1, 3, 64, 1 << 32, i64::MAX, i64::MIN + 1];
+        let integers = [0, 1, -1, 3, 64, 1 << 32, i64::MAX, i64::MIN + 1, i64::MIN];
         let mut data: Vec<Datum> =
             texts.map(Datum::text).into_iter().chain(integers.map(Datum::Integer)).collect();
-        data.extend([0.5, -1e300, 1e300].map(Datum::Float));
+        data.extend([0.5, -1e300, 1e300, f64::NAN, f64::INFINITY].map(Datum::Float));
+        data.push(crate::Numeric::new(i128::MIN, 0).into());
         data.extend(
-            [tollgate_schema::value::Decimal::MAX, tollgate_schema::value::Decimal::MIN].map(Datum::Decimal),
+            [tollgate_schema::value::Decimal::MAX, tollgate_schema::value::Decimal::MIN].map(Datum::from),
         );
-        data.push(Datum::Interval(Interval { months: i32::MIN, micros: i64::MIN }));
+        data.push(Datum::Interval(Interval { months: i32::MIN, days: 0, micros: i64::MIN }));
         data.push(Datum::Array([Datum::Null, Datum::Integer(1)].into()));
         let mut random = SmallRng::seed_from_u64(1);
         for function in matching(Some) {

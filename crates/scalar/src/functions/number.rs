@@ -1,16 +1,21 @@
 //! Mathematical and bitwise functions. They use `libm` so that results are identical on every platform.
 
 use super::Entry;
-use crate::{Datum, SqlError, cast::arithmetic, error::Result};
+use crate::{
+    Datum, SqlError,
+    cast::{arithmetic, operand},
+    error::Result,
+    numeric::Rounding,
+};
 use std::f64::consts::PI;
 use tollgate_schema::{
     expression::scalar,
     types::Type,
-    value::{ArithmeticError, ArithmeticOp, Decimal, NULL_FLOAT},
+    value::{ArithmeticError, ArithmeticOp, NULL_FLOAT},
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("abs", "number -> same", |a| Ok(Datum::from(&scalar::abs(&a[0].to_value())?))),
+    ("abs", "number -> same", |a| Ok(Datum::from(&scalar::abs(&operand(&a[0])?)?))),
     ("sign", "number -> integer", |a| {
         Ok((i64::from(a[0].float() > 0.0) - i64::from(a[0].float() < 0.0)).into())
     }),
@@ -71,37 +76,13 @@ fn shift(arguments: &[Datum], by: fn(u64, u32) -> Option<u64>) -> Result<Datum> 
     bigint(by(arguments[0].integer() as u64, places).unwrap_or(0) as i64)
 }
 
-#[derive(Clone, Copy)]
-pub(super) enum Rounding {
-    Down,
-    Up,
-    ToZero,
-    /// Rounds half away from zero.
-    Nearest,
-    /// Rounds half to even.
-    Even,
-}
-
 /// Rounds to `places` decimal places. A negative value rounds to the left of the decimal point.
 pub(super) fn round(number: &Datum, places: i64, rounding: Rounding) -> Result<Datum> {
     let places = places.clamp(-26, 300) as i32;
-    let exact = |unscaled: i128, digits: i32| {
-        let step = 10_i128.pow(digits.max(0) as u32);
-        let (below, rest) = (unscaled.div_euclid(step), unscaled.rem_euclid(step));
-        let is_up = match rounding {
-            Rounding::Down => false,
-            Rounding::Up => rest > 0,
-            Rounding::ToZero => rest > 0 && unscaled < 0,
-            Rounding::Nearest => rest > step - rest || rest == step - rest && unscaled > 0,
-            Rounding::Even => rest > step - rest || rest == step - rest && below % 2 != 0,
-        };
-        (below + i128::from(is_up)) * step
-    };
+    let exact = || number.numeric().round(places.min(12).into(), rounding);
     match number {
-        Datum::Integer(number) => bigint(exact(i128::from(*number), -places).try_into().unwrap_or(i64::MIN)),
-        Datum::Decimal(number) => Decimal::from_unscaled(exact(number.0, 12 - places))
-            .map(Datum::Decimal)
-            .ok_or_else(|| ArithmeticError::TooLarge(Type::Decimal).into()),
+        Datum::Integer(_) => bigint(exact()?.to_i64().unwrap_or(i64::MIN)),
+        Datum::Decimal(_) => Ok(Datum::from(&operand(&exact()?.into())?)),
         other => {
             let factor = libm::pow(10.0, places.into());
             let scaled = other.float() * factor;

@@ -10,10 +10,15 @@ use std::rc::Rc;
 
 pub(super) const METERED: &[MeteredEntry] = &[
     ("_like", "text, text, text -> boolean", |a, budget| {
-        checked_like(a[0].as_str(), a[1].as_str(), &a[2], budget)
+        checked_like(a[0].as_str(), a[1].as_str(), a[2].as_str().chars().next(), budget)
     }),
     ("_ilike", "text, text, text -> boolean", |a, budget| {
-        checked_like(&a[0].as_str().to_lowercase(), &a[1].as_str().to_lowercase(), &a[2], budget)
+        checked_like(
+            &a[0].as_str().to_lowercase(),
+            &a[1].as_str().to_lowercase(),
+            a[2].as_str().chars().next(),
+            budget,
+        )
     }),
     ("regexp_like", "text, text, text? -> boolean", |a, budget| {
         Ok(regex(&a[1], a.get(2), budget)?.is_match(a[0].as_str(), budget)?.into())
@@ -33,14 +38,19 @@ pub(super) const METERED: &[MeteredEntry] = &[
 /// Limit on the worst-case cost of LIKE, which is the string length times the pattern length.
 const LIKE_STEPS_MAX: usize = 1 << 26;
 
-fn checked_like(text: &str, pattern: &str, escape: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
+pub(crate) fn checked_like(
+    text: &str,
+    pattern: &str,
+    escape: Option<char>,
+    budget: &mut Budget<'_>,
+) -> Result<Datum> {
     if text.len().saturating_mul(pattern.len()) > LIKE_STEPS_MAX {
         return Err(SqlError::new(
             ErrorKind::Limit,
             "the string and pattern are too long for LIKE; shorten either one",
         ));
     }
-    Ok(like(text, pattern, escape.as_str().chars().next(), budget)?.into())
+    Ok(like(text, pattern, escape, budget)?.into())
 }
 
 /// Returns whether the whole string matches. `%` matches any sequence of characters and `_` any single

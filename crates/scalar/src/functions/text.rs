@@ -1,11 +1,8 @@
 //! String functions. Positions are one-based and count characters. Results are limited to the maximum size of
 //! a column value.
 
-use super::{
-    Entry,
-    number::{Rounding, round},
-};
-use crate::{Datum, SqlError, error::Result};
+use super::{Entry, number::round};
+use crate::{Datum, SqlError, error::Result, numeric::Rounding};
 use tollgate_schema::{expression::scalar::substring, types::VALUE_BYTES_MAX};
 
 pub(super) const ENTRIES: &[Entry] = &[
@@ -17,17 +14,11 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("lower lcase", "text -> text", |a| text(&a[0].as_str().to_lowercase())),
     ("upper ucase", "text -> text", |a| text(&a[0].as_str().to_uppercase())),
     ("concat", "printable... -> text", |a| join(a, "")),
-    ("_concat_values", "printable... => text", |a| join(a, "")),
     ("concat_ws", "text, printable... => text", |a| {
         if a[0].is_null() { Ok(Datum::Null) } else { join(&a[1..], a[0].as_str()) }
     }),
     ("substring substr", "text, bigint, bigint? -> text", |a| {
         text(substring(a[0].as_str(), a[1].integer(), a.get(2).map(Datum::integer)))
-    }),
-    // PostgreSQL rejects a negative length.
-    ("_substring", "text, bigint, bigint -> text", |a| {
-        count(&a[2])?;
-        text(substring(a[0].as_str(), a[1].integer(), Some(a[2].integer())))
     }),
     ("left", "text, bigint -> text", |a| text(substring(a[0].as_str(), 1, Some(count(&a[1])?)))),
     ("right", "text, bigint -> text", |a| {
@@ -50,13 +41,13 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("ltrim", "text, text? -> text", |a| text(a[0].as_str().trim_start_matches(trim_set(a)))),
     ("rtrim", "text, text? -> text", |a| text(a[0].as_str().trim_end_matches(trim_set(a)))),
     ("lpad", "text, bigint, text? -> text", |a| {
-        pad(a).and_then(|(truncated, fill)| text(&(fill + truncated)))
+        pad(a, count(&a[1])?).and_then(|(truncated, fill)| text(&(fill + truncated)))
     }),
     ("rpad", "text, bigint, text? -> text", |a| {
-        pad(a).and_then(|(truncated, fill)| text(&(truncated.to_string() + &fill)))
+        pad(a, count(&a[1])?).and_then(|(truncated, fill)| text(&(truncated.to_string() + &fill)))
     }),
     ("split_part", "text, text, bigint -> text", |a| {
-        let index = usize::try_from(a[2].integer() - 1)
+        let index = usize::try_from(a[2].integer().saturating_sub(1))
             .map_err(|_| SqlError::value("field position must be greater than zero"))?;
         text(a[0].as_str().split(a[1].as_str()).nth(index).unwrap_or(""))
     }),
@@ -87,6 +78,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     }),
 ];
 
+/// Fails if a string of this length would exceed the limit.
 pub fn check_length(bytes: usize) -> Result<()> {
     if bytes > VALUE_BYTES_MAX as usize {
         return Err(SqlError::value(format!("string exceeds the maximum length of {VALUE_BYTES_MAX} bytes")));
@@ -94,11 +86,11 @@ pub fn check_length(bytes: usize) -> Result<()> {
     Ok(())
 }
 
-pub(super) fn text(text: &str) -> Result<Datum> {
+pub(crate) fn text(text: &str) -> Result<Datum> {
     check_length(text.len()).map(|()| Datum::text(text))
 }
 
-fn length(text: &str) -> i64 {
+pub(crate) fn length(text: &str) -> i64 {
     text.chars().count() as i64
 }
 
@@ -131,11 +123,11 @@ fn overlay(arguments: &[Datum]) -> Result<Datum> {
 }
 
 /// Returns the one-based position of `part`, or 0 if it does not occur.
-fn position(text: &str, part: &str) -> Datum {
+pub(crate) fn position(text: &str, part: &str) -> Datum {
     text.find(part).map_or(0, |byte| length(&text[..byte]) + 1).into()
 }
 
-fn replace(whole: &str, old: &str, new: &str) -> Result<Datum> {
+pub(crate) fn replace(whole: &str, old: &str, new: &str) -> Result<Datum> {
     if old.is_empty() {
         return text(whole);
     }
@@ -143,22 +135,21 @@ fn replace(whole: &str, old: &str, new: &str) -> Result<Datum> {
     text(&whole.replace(old, new))
 }
 
-fn repeat(part: &str, times: i64) -> Result<Datum> {
+pub(crate) fn repeat(part: &str, times: i64) -> Result<Datum> {
     check_length(part.len().saturating_mul(times as usize))?;
     text(&part.repeat(if part.is_empty() { 0 } else { times as usize }))
 }
 
 /// Returns a predicate for the characters to trim. These are given by the second argument and default to a
 /// space.
-fn trim_set(arguments: &[Datum]) -> impl Fn(char) -> bool {
+pub(crate) fn trim_set(arguments: &[Datum]) -> impl Fn(char) -> bool {
     let mut characters: Vec<char> = arguments.get(1).map_or(" ", Datum::as_str).chars().collect();
     characters.sort_unstable();
     move |character| characters.binary_search(&character).is_ok()
 }
 
 /// Returns the string truncated to the target length, and the padding needed to reach that length.
-fn pad(arguments: &[Datum]) -> Result<(&str, String)> {
-    let wanted = count(&arguments[1])?;
+pub(crate) fn pad(arguments: &[Datum], wanted: i64) -> Result<(&str, String)> {
     check_length(wanted as usize)?;
     let truncated = substring(arguments[0].as_str(), 1, Some(wanted));
     let fill = arguments.get(2).map_or(" ", Datum::as_str).chars().cycle();

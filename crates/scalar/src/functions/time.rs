@@ -27,7 +27,7 @@ pub(super) const ENTRIES: &[Entry] =
             checked_timestamp(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
         }),
         ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
-            let step = i64::try_from(interval(&a[0]).length_us()).ok().filter(|step| *step > 0);
+            let step = i64::try_from(a[0].interval().length_us()).ok().filter(|step| *step > 0);
             let step = step.ok_or_else(|| SqlError::value("DATE_BIN stride must be greater than zero"))?;
             checked_timestamp(
                 valid_micros(&a[1])?.checked_sub((a[1].integer() - valid_micros(&a[2])?).rem_euclid(step)),
@@ -38,7 +38,7 @@ pub(super) const ENTRIES: &[Entry] =
         }),
         ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
             let (unit, from, to) = (unit(&a[0])?, valid_micros(&a[1])?, valid_micros(&a[2])?);
-            let (from, to, Interval { months, micros }) =
+            let (from, to, Interval { months, micros, .. }) =
                 (truncate(unit, from), truncate(unit, to), unit_interval(unit));
             Ok(if months > 0 {
                 (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
@@ -65,8 +65,8 @@ pub(super) const ENTRIES: &[Entry] =
         }),
         ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
         ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
-        ("_extract_integer", "unit, interval -> bigint", |a| extract_from_interval(&a[0], interval(&a[1]))),
-        ("_extract_decimal", "unit, interval -> decimal", |a| extract_from_interval(&a[0], interval(&a[1]))),
+        ("_extract_integer", "unit, interval -> bigint", |a| extract_from_interval(&a[0], a[1].interval())),
+        ("_extract_decimal", "unit, interval -> decimal", |a| extract_from_interval(&a[0], a[1].interval())),
         ("year", "timestamp -> integer", |a| part(DatePart::Year, &a[0])),
         ("quarter", "timestamp -> integer", |a| part(DatePart::Quarter, &a[0])),
         ("month", "timestamp -> integer", |a| part(DatePart::Month, &a[0])),
@@ -108,6 +108,7 @@ const LAST_US: i64 = 253_402_300_799_999_999;
 /// A time keyword: its space-separated spellings, and its meaning as a unit and as a date part.
 type Word = (&'static str, Option<TimeUnit>, Option<DatePart>);
 
+/// The time units and date parts of VoltDB's functions.
 pub const UNITS: &[Word] = &[
     ("year years y", Some(TimeUnit::Year), Some(DatePart::Year)),
     ("quarter quarters", Some(TimeUnit::Quarter), Some(DatePart::Quarter)),
@@ -164,11 +165,7 @@ fn fixed_us(position: &Datum) -> Result<i64> {
 
 fn unit_interval(unit: TimeUnit) -> Interval {
     let (months, micros) = unit_length(unit);
-    Interval { months, micros }
-}
-
-fn interval(datum: &Datum) -> Interval {
-    if let Datum::Interval(interval) = datum { *interval } else { Interval::default() }
+    Interval { months, days: 0, micros }
 }
 
 fn too_large() -> SqlError {
@@ -176,7 +173,7 @@ fn too_large() -> SqlError {
 }
 
 /// Converts the result of checked arithmetic to a timestamp. `None` becomes an overflow error.
-pub fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
+pub(crate) fn checked_timestamp(micros: Option<i64>) -> Result<Datum> {
     micros.filter(|micros| *micros != i64::MIN).map(Datum::Timestamp).ok_or_else(too_large)
 }
 
@@ -186,7 +183,7 @@ fn valid_micros(value: &Datum) -> Result<i64> {
 }
 
 /// Adds an interval to a timestamp. When adding months, the day is clamped to the end of the month.
-pub fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
+pub(crate) fn add(mut micros: i64, interval: Interval) -> Result<Datum> {
     if interval.months != 0 {
         let start = valid_micros(&Datum::Timestamp(micros))?;
         micros = add_units(TimeUnit::Month, interval.months.into(), start).ok_or_else(too_large)?;
@@ -200,7 +197,7 @@ fn part(part: DatePart, value: &Datum) -> Result<Datum> {
 }
 
 fn seconds(micros: i128) -> Datum {
-    Datum::Decimal(Decimal(micros * 1_000_000))
+    Datum::from(Decimal(micros * 1_000_000))
 }
 
 fn extract(word: &Datum, value: &Datum) -> Result<Datum> {
@@ -214,7 +211,7 @@ fn extract(word: &Datum, value: &Datum) -> Result<Datum> {
 }
 
 fn extract_from_interval(word: &Datum, interval: Interval) -> Result<Datum> {
-    let Interval { months, micros } = interval;
+    let Interval { months, micros, .. } = interval;
     Ok(match word_of(word) {
         ("epoch", ..) => seconds(interval.length_us()),
         (_, Some(TimeUnit::Year), _) => i64::from(months / 12).into(),
@@ -260,22 +257,19 @@ fn parse_time_us(text: &str) -> Option<i64> {
 }
 
 /// Parses an interval such as `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. The default unit is seconds.
-pub fn parse_interval(text: &str) -> Result<Interval> {
+pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
     let read = || {
         let (mut sum, mut words) = (Interval::default(), text.split_whitespace().peekable());
         words.peek()?;
         while let Some(word) = words.next() {
             let part = if word.contains(':') {
-                Interval { months: 0, micros: parse_time_us(word)? }
+                Interval::from_micros(parse_time_us(word)?)
             } else {
                 let (count, name) = word.split_at(word.find(char::is_alphabetic).unwrap_or(word.len()));
                 let name = if name.is_empty() { words.next().unwrap_or("second") } else { name };
                 scale(unit_interval(UNITS[find_unit(name).ok()?].1?), count.parse().ok()?)?
             };
-            sum = Interval {
-                months: sum.months.checked_add(part.months)?,
-                micros: sum.micros.checked_add(part.micros)?,
-            };
+            sum = sum.plus(part).ok()?;
         }
         Some(sum)
     };

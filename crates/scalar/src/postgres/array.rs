@@ -1,0 +1,252 @@
+//! One-dimensional arrays: their text format, functions and operators. Subscripts start at 1.
+
+use super::{BoundEntry, Entry, MeteredEntry, SetEntry, Table, TimeZone, text::join};
+use crate::{
+    Datum, RowIterator, SqlError, SqlType,
+    budget::{Budget, check_array},
+    error::Result,
+    functions::array::bound,
+};
+use std::borrow::Cow;
+
+pub(super) const TABLES: &[Table] =
+    &[Table::Plain(PLAIN), Table::Metered(METERED), Table::Bound(BOUND), Table::Sets(SETS)];
+
+const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
+
+const PLAIN: &[Entry] = &[
+    ("cardinality", "anyarray -> int4", |a| Ok(length(&a[0]).into())),
+    ("array_length", "anyarray, int4 -> int4", |a| Ok(bound(a, length(&a[0])))),
+    ("array_ndims", "anyarray -> int4", |a| Ok((length(&a[0]) > 0).then_some(1).into())),
+    ("|| array_cat", "anyarray, anyarray => anyarray", |a| {
+        derive(&a[usize::from(a[0].is_null())], a.iter().flat_map(Datum::elements).cloned())
+    }),
+    ("|| array_append", "anyarray, anyelement => anyarray", |a| {
+        Ok(Datum::Array(a[0].elements().iter().chain(&a[1..]).cloned().collect()))
+    }),
+    ("|| array_prepend", "anyelement, anyarray => anyarray", |a| {
+        Ok(Datum::Array(a[..1].iter().chain(a[1].elements()).cloned().collect()))
+    }),
+    ("array_remove", "anyarray, anyelement => anyarray", |a| {
+        derive(&a[0], a[0].elements().iter().filter(|element| **element != a[1]).cloned())
+    }),
+    ("array_replace", "anyarray, anyelement, anyelement => anyarray", |a| {
+        derive(&a[0], a[0].elements().iter().map(|old| if *old == a[1] { &a[2] } else { old }).cloned())
+    }),
+    ("trim_array", "anyarray, int4 -> anyarray", |a| match (length(&a[0]), a[1].integer()) {
+        (all, count @ 0..) if count <= all => {
+            Ok(Datum::Array(a[0].elements()[..(all - count) as usize].into()))
+        }
+        (all, _) => Err(SqlError::coded("2202E", format!("can only trim between 0 and {all} elements"))),
+    }),
+];
+
+const METERED: &[MeteredEntry] = &[
+    ("@>", "anyarray, anyarray -> bool", |a, budget| {
+        Ok((count_in(&a[1], &a[0], budget)? == length(&a[1])).into())
+    }),
+    ("<@", "anyarray, anyarray -> bool", |a, budget| {
+        Ok((count_in(&a[0], &a[1], budget)? == length(&a[0])).into())
+    }),
+    ("&&", "anyarray, anyarray -> bool", |a, budget| Ok((count_in(&a[0], &a[1], budget)? > 0).into())),
+];
+
+const BOUND: &[BoundEntry] = &[
+    ("_element", "anyarray, int4 -> anyelement", |a, call| {
+        Ok(slice(&a[0], call.types, &a[1], &a[1]).first().cloned().into())
+    }),
+    ("_slice", "anyarray, int4, int4 -> anyarray", |a, call| {
+        Ok(Datum::Array(slice(&a[0], call.types, &a[1], &a[2]).into()))
+    }),
+    ("array_position", "anyarray, anyelement, int4? => int4", |a, call| match a.get(2) {
+        Some(Datum::Null) if length(&a[0]) > 0 => {
+            Err(SqlError::coded("22004", "the start position must not be NULL"))
+        }
+        start => {
+            Ok(positions(a, call.types).find(|position| start.is_none_or(|start| position >= start)).into())
+        }
+    }),
+    ("array_positions", "anyarray, anyelement => int4[]", |a, call| derive(&a[0], positions(a, call.types))),
+    ("array_lower", "anyarray, int4 -> int4", |a, call| Ok(bound(a, lower_bound(call.types)))),
+    ("array_upper", "anyarray, int4 -> int4", |a, call| {
+        Ok(bound(a, lower_bound(call.types) + length(&a[0]) - 1))
+    }),
+    ("array_dims", "anyarray -> text", |a, call| {
+        let (first, count) = (lower_bound(call.types), length(&a[0]));
+        Ok((count > 0).then(|| format!("[{first}:{}]", first + count - 1)).into())
+    }),
+    ("array_to_string", "anyarray, text, text? => text", |a, call| {
+        if a[..2].iter().any(Datum::is_null) {
+            return Ok(Datum::Null);
+        }
+        let parts = a[0].elements().iter().filter_map(|element| match element {
+            Datum::Null => a.get(2).filter(|null| !null.is_null()).map(|null| Cow::from(null.as_str())),
+            _ => Some(super::output(element, call.types[0].element().unwrap_or_default(), call.zone)),
+        });
+        join(parts.map(Ok), ["", a[1].as_str(), ""]).map(Datum::from)
+    }),
+];
+
+const SETS: &[SetEntry] = &[
+    ("unnest", "anyarray -> anyelement", |a, call| rows(a[0].clone(), call.budget)),
+    ("generate_subscripts", "anyarray, int4, bool? -> int4", |a, call| {
+        let first = lower_bound(call.types);
+        let all = (first..first + bound(a, length(&a[0])).integer()).map(|index| vec![Datum::Integer(index)]);
+        Ok(if a.get(2) == Some(&true.into()) { Box::new(all.rev()) } else { Box::new(all) })
+    }),
+];
+
+/// An array under construction, which enforces the size limit as it grows.
+#[derive(Default)]
+pub struct Builder {
+    elements: Vec<Datum>,
+    bytes: usize,
+}
+
+impl Builder {
+    /// Appends an element.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the array becomes too large.
+    pub fn push(&mut self, element: Datum) -> Result<()> {
+        self.bytes += element.bytes();
+        self.elements.push(element);
+        check_array(self.bytes)
+    }
+
+    /// Returns the array.
+    pub fn finish(self) -> Datum {
+        Datum::Array(self.elements.into())
+    }
+}
+
+/// Builds an array, charging the budget for each element.
+pub(super) fn collect(
+    elements: impl Iterator<Item = Result<Datum>>,
+    budget: &mut Budget<'_>,
+) -> Result<Datum> {
+    let mut array = Builder::default();
+    for element in elements {
+        let element = element?;
+        budget.spend(8 + element.steps())?;
+        array.push(element)?;
+    }
+    Ok(array.finish())
+}
+
+/// Builds an array, or returns NULL if `source` is NULL.
+fn derive(source: &Datum, mut elements: impl Iterator<Item = Datum>) -> Result<Datum> {
+    let mut array = Builder::default();
+    elements.try_for_each(|element| array.push(element))?;
+    Ok(if source.is_null() { Datum::Null } else { array.finish() })
+}
+
+/// Returns one row per element. The array is charged to the budget until the rows have been read.
+pub(super) fn rows(array: Datum, budget: &mut Budget<'_>) -> Result<RowIterator> {
+    budget.track(&array)?;
+    Ok(Box::new((0..array.elements().len()).map(move |index| vec![array.elements()[index].clone()])))
+}
+
+fn length(array: &Datum) -> i64 {
+    array.elements().len() as i64
+}
+
+/// Returns the first subscript of the first argument. It is 0 for the vectors of the system catalogs.
+fn lower_bound(types: &[SqlType]) -> i64 {
+    (types[0] != SqlType::Vector).into()
+}
+
+fn slice<'a>(array: &'a Datum, types: &[SqlType], first: &Datum, last: &Datum) -> &'a [Datum] {
+    let index = |subscript: i64| (subscript - lower_bound(types)).clamp(0, length(array)) as usize;
+    array.elements().get(index(first.integer())..index(last.integer() + 1)).unwrap_or_default()
+}
+
+/// Returns the positions of the second argument in the first.
+fn positions(arguments: &[Datum], types: &[SqlType]) -> impl Iterator<Item = Datum> {
+    let found =
+        (lower_bound(types)..).zip(arguments[0].elements()).filter(|(_, element)| **element == arguments[1]);
+    found.map(|(position, _)| Datum::Integer(position))
+}
+
+/// Counts the elements of `array` that occur in `other`. NULL occurs nowhere.
+fn count_in(array: &Datum, other: &Datum, budget: &mut Budget<'_>) -> Result<i64> {
+    let mut sorted = Vec::from_iter(other.elements().iter().filter(|element| !element.is_null()));
+    budget.sort(&mut sorted, |element| std::slice::from_ref(*element), <[Datum]>::cmp)?;
+    array.elements().iter().try_fold(0, |count, element| {
+        budget.spend(element.steps() * (sorted.len() + 1).ilog2() as usize)?;
+        Ok(count + i64::from(sorted.binary_search(&element).is_ok()))
+    })
+}
+
+/// Parses an array literal such as `{a,"b c",NULL}`.
+pub(super) fn input(text: &str, element: SqlType, zone: &TimeZone) -> Result<Datum> {
+    let malformed = || {
+        SqlError::coded(
+            "22P02",
+            format!("malformed array literal '{text:.40}'; expected a value such as '{{1,2}}'"),
+        )
+    };
+    let Some(inside) = text.trim_matches(SPACE).strip_prefix('{').and_then(|rest| rest.strip_suffix('}'))
+    else {
+        let has_bounds = text.contains("]={");
+        return Err(if has_bounds {
+            SqlError::unsupported("an array with explicit bounds")
+        } else {
+            malformed()
+        });
+    };
+    let (mut rest, mut array) = (inside.trim_start_matches(SPACE), Builder::default());
+    if rest.starts_with('{') {
+        return Err(SqlError::unsupported("a multidimensional array"));
+    }
+    while !rest.is_empty() {
+        if !array.elements.is_empty() {
+            rest = rest.strip_prefix(',').ok_or_else(malformed)?.trim_start_matches(SPACE);
+        }
+        let (value, length) = read_element(rest).ok_or_else(malformed)?;
+        let is_null = rest[..length].eq_ignore_ascii_case("NULL");
+        array.push(if is_null { Datum::Null } else { super::input(&value, element, zone)? })?;
+        rest = rest[length..].trim_start_matches(SPACE);
+    }
+    Ok(array.finish())
+}
+
+/// Returns the value of the first element in `text`, and the length of its notation.
+fn read_element(text: &str) -> Option<(String, usize)> {
+    let is_quoted = text.starts_with('"');
+    let (mut value, mut characters) = (String::new(), text[usize::from(is_quoted)..].chars());
+    // The lengths of the value and its notation without trailing whitespace.
+    let mut lengths = None;
+    while let Some(character) = characters.next() {
+        match (character, is_quoted) {
+            ('\\', _) => value.push(characters.next()?),
+            ('"', true) => return Some((value, text.len() - characters.as_str().len())),
+            ('"' | '{' | '}' | ',', false) => break,
+            _ => value.push(character),
+        }
+        if !is_quoted && !SPACE.contains(&character) {
+            lengths = Some((value.len(), text.len() - characters.as_str().len()));
+        }
+    }
+    value.truncate(lengths?.0);
+    Some((value, lengths?.1))
+}
+
+/// Formats an array, quoting the elements that would be ambiguous.
+pub(super) fn output(elements: &[Datum], element: SqlType, zone: &TimeZone) -> String {
+    let mut text = "{".to_string();
+    for (index, datum) in elements.iter().enumerate() {
+        text += if index > 0 { "," } else { "" };
+        let value = super::output(datum, element, zone);
+        let is_special = |c| SPACE.contains(&c) || matches!(c, '{' | '}' | ',' | '"' | '\\');
+        if datum.is_null() {
+            text += "NULL";
+        } else if value.is_empty() || value.eq_ignore_ascii_case("NULL") || value.contains(is_special) {
+            text.extend(["\"", &value.replace('\\', "\\\\").replace('"', "\\\""), "\""]);
+        } else {
+            text += &value;
+        }
+    }
+    text + "}"
+}

@@ -1,0 +1,225 @@
+//! PostgreSQL's `numeric` functions, the mathematical and bitwise functions of integers, and the casts
+//! between number types.
+
+mod float;
+mod format;
+pub mod statistics;
+
+use super::{
+    ASSIGNMENT, Entry, IMPLICIT, MeteredEntry, SetEntry, Table, checked_integer, integer_arithmetic,
+    out_of_range,
+};
+use crate::{
+    Datum, Numeric, RowIterator, SqlError, SqlType,
+    budget::Budget,
+    error::Result,
+    numeric::Rounding::{self, Down, Nearest, ToZero, Up},
+};
+use tollgate_schema::value::{ArithmeticError, ArithmeticOp};
+
+pub(super) const TABLES: &[Table] = &[
+    Table::Plain(NUMERIC),
+    Table::Metered(METERED),
+    Table::Plain(INTEGER),
+    Table::Sets(SETS),
+    Table::Plain(float::ENTRIES),
+    Table::Plain(format::ENTRIES),
+];
+
+const NUMERIC: &[Entry] = &[
+    (IMPLICIT, "int2|int4|int8 -> numeric", |a| Ok(a[0].numeric().into())),
+    (ASSIGNMENT, "numeric -> int2|int4|int8", |a| bigint(a[0].numeric().to_i64())),
+    ("+", "numeric, numeric -> numeric", |a| binary(a, Numeric::plus)),
+    ("-", "numeric, numeric -> numeric", |a| binary(a, Numeric::minus)),
+    ("*", "numeric, numeric -> numeric", |a| binary(a, Numeric::times)),
+    ("/", "numeric, numeric -> numeric", |a| binary(a, Numeric::divided_by)),
+    ("% mod", "numeric, numeric -> numeric", |a| binary(a, Numeric::remainder)),
+    ("div", "numeric, numeric -> numeric", |a| binary(a, |left, right| left.quotient(right, 0, ToZero))),
+    ("+", "numeric|float4|float8 -> same", |a| Ok(a[0].clone())),
+    ("-", "numeric -> numeric", |a| Ok(a[0].numeric().negated().into())),
+    ("abs @", "numeric -> numeric", |a| Ok(a[0].numeric().abs().into())),
+    ("sign", "numeric -> numeric", |a| Ok(Numeric::from(a[0].numeric().signum()).into())),
+    ("round", "numeric, int4? -> numeric", |a| round(a, Nearest)),
+    ("trunc", "numeric, int4? -> numeric", |a| round(a, ToZero)),
+    ("ceil ceiling", "numeric -> numeric", |a| round(a, Up)),
+    ("floor", "numeric -> numeric", |a| round(a, Down)),
+    ("scale", "numeric -> int4", |a| Ok(Datum::Integer(a[0].numeric().scale().into()))),
+    ("min_scale", "numeric -> int4", |a| Ok(Datum::Integer(a[0].numeric().trimmed().scale().into()))),
+    ("trim_scale", "numeric -> numeric", |a| Ok(a[0].numeric().trimmed().into())),
+    ("width_bucket", "numeric, numeric, numeric, int4 -> int4", |a| {
+        let [value, start, end, count] = [0, 1, 2, 3].map(|position| a[position].numeric());
+        width_bucket(a, || {
+            let offset = value.minus(&start)?.times(&count)?;
+            Ok(offset.quotient(&end.minus(&start)?, 0, Down)?.plus(&Numeric::ONE)?.to_i64())
+        })
+    }),
+    ("width_bucket", "anyelement, anyarray -> int4", |a| {
+        if a[1].elements().iter().any(Datum::is_null) {
+            return Err(SqlError::coded("22004", "the thresholds of width_bucket must not be NULL"));
+        }
+        Ok(Datum::Integer(a[1].elements().partition_point(|threshold| *threshold <= a[0]) as i64))
+    }),
+];
+
+const METERED: &[MeteredEntry] = &[
+    ("sqrt", "numeric -> numeric", |a, budget| Ok(a[0].numeric().sqrt(budget)?.into())),
+    ("exp", "numeric -> numeric", |a, budget| Ok(a[0].numeric().exp(budget)?.into())),
+    ("ln", "numeric -> numeric", |a, budget| Ok(a[0].numeric().ln(budget)?.into())),
+    ("log log10", "numeric -> numeric", |a, budget| Ok(a[0].numeric().log(&10.into(), budget)?.into())),
+    ("log", "numeric, numeric -> numeric", |a, budget| binary(a, |base, number| number.log(base, budget))),
+    ("^ power pow", "numeric, numeric -> numeric", |a, budget| binary(a, |x, y| x.power(y, budget))),
+    ("gcd", "int4|int8, same -> same", |a, budget| bigint(gcd(a, budget)?.to_i64())),
+    ("lcm", "int4|int8, same -> same", |a, budget| bigint(lcm(a, budget)?.to_i64())),
+    ("gcd", "numeric, numeric -> numeric", |a, budget| Ok(gcd(a, budget)?.into())),
+    ("lcm", "numeric, numeric -> numeric", |a, budget| Ok(lcm(a, budget)?.into())),
+    ("factorial", "int8 -> numeric", |a, budget| {
+        if a[0].integer() < 0 {
+            return Err(SqlError::coded("22003", "factorial of a negative number is undefined"));
+        }
+        let multiply = |product: Numeric, factor: i64| budget.spend(64).and(product.times(&factor.into()));
+        Ok((1..=a[0].integer()).try_fold(Numeric::ONE, multiply)?.into())
+    }),
+];
+
+const INTEGER: &[Entry] = &[
+    ("abs @", "int2|int4|int8 -> same", |a| bigint(a[0].integer().checked_abs())),
+    ("mod", "int2|int4|int8, same -> same", |a| {
+        arithmetic(ArithmeticOp::Remainder, SqlType::BigInt, &a[0], &a[1])
+    }),
+    ("&", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() & a[1].integer()).into())),
+    ("|", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() | a[1].integer()).into())),
+    ("#", "int2|int4|int8, same -> same", |a| Ok((a[0].integer() ^ a[1].integer()).into())),
+    ("~", "int2|int4|int8 -> same", |a| Ok((!a[0].integer()).into())),
+    // The count of a shift wraps around, and bits that are shifted out are lost.
+    ("<<", "int2, int4 -> int2", |a| Ok(i64::from((a[0].integer() << (a[1].integer() & 31)) as i16).into())),
+    ("<<", "int4, int4 -> int4", |a| Ok(i64::from((a[0].integer() << (a[1].integer() & 31)) as i32).into())),
+    ("<<", "int8, int4 -> int8", |a| Ok((a[0].integer() << (a[1].integer() & 63)).into())),
+    (">>", "int2|int4, int4 -> same", |a| Ok((a[0].integer() >> (a[1].integer() & 31)).into())),
+    (">>", "int8, int4 -> int8", |a| Ok((a[0].integer() >> (a[1].integer() & 63)).into())),
+    ("to_hex", "int4 -> text", |a| Ok(format!("{:x}", a[0].integer() as i32).into())),
+    ("to_hex", "int8 -> text", |a| Ok(format!("{:x}", a[0].integer()).into())),
+];
+
+const SETS: &[SetEntry] = &[
+    ("generate_series", "int4|int8, same, same? -> same", |a, _| series(a, SqlType::BigInt)),
+    ("generate_series", "numeric, numeric, numeric? -> numeric", |a, _| series(a, SqlType::Decimal)),
+];
+
+/// Parses a `numeric`, `real` or `double precision` value.
+pub(crate) fn input(text: &str, to: SqlType) -> Result<Datum> {
+    if to == SqlType::Decimal { text.parse().map(Datum::Decimal) } else { float::input(text, to) }
+}
+
+/// Formats a number.
+pub fn output(datum: &Datum, from: SqlType) -> String {
+    match datum {
+        Datum::Float(number) => float::output(*number, from),
+        exact => exact.numeric().to_string(),
+    }
+}
+
+/// Applies an operator to two numbers that are represented like the type `result`, or are NULL.
+pub fn arithmetic(op: ArithmeticOp, result: SqlType, left: &Datum, right: &Datum) -> Result<Datum> {
+    let exact = match (result, op) {
+        _ if left.is_null() || right.is_null() => return Ok(Datum::Null),
+        (SqlType::Real | SqlType::Float, _) => return float::arithmetic(op, result, left, right),
+        _ if result != SqlType::Decimal => return integer_arithmetic(op, result, left, right),
+        (_, ArithmeticOp::Add) => Numeric::plus,
+        (_, ArithmeticOp::Subtract) => Numeric::minus,
+        (_, ArithmeticOp::Multiply) => Numeric::times,
+        (_, ArithmeticOp::Divide) => Numeric::divided_by,
+        (_, ArithmeticOp::Remainder) => Numeric::remainder,
+    };
+    exact(&left.numeric(), &right.numeric()).map(Datum::Decimal)
+}
+
+#[inline]
+fn binary(arguments: &[Datum], apply: impl FnOnce(&Numeric, &Numeric) -> Result<Numeric>) -> Result<Datum> {
+    apply(&arguments[0].numeric(), &arguments[1].numeric()).map(Datum::Decimal)
+}
+
+fn bigint(number: Option<i64>) -> Result<Datum> {
+    checked_integer(number, SqlType::BigInt)
+}
+
+fn round(arguments: &[Datum], rounding: Rounding) -> Result<Datum> {
+    arguments[0].numeric().round(arguments.get(1).map_or(0, Datum::integer), rounding).map(Datum::Decimal)
+}
+
+fn gcd(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
+    let (mut left, mut right) = (arguments[0].numeric(), arguments[1].numeric());
+    while right.signum() != 0 {
+        budget.spend(8 + right.extra_bytes())?;
+        (right, left) = (left.remainder(&right)?, right);
+    }
+    // Adding the final zero gives the result the larger of the two scales.
+    left.abs().plus(&right)
+}
+
+fn lcm(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
+    let divisor = gcd(arguments, budget)?;
+    if divisor.signum() == 0 {
+        return Ok(divisor);
+    }
+    let multiple = arguments[0].numeric().quotient(&divisor, 0, ToZero)?.times(&arguments[1].numeric())?;
+    multiple.abs().round(divisor.scale().into(), ToZero)
+}
+
+/// Implements `width_bucket(value, start, end, count)`. `inside` handles a value between the bounds.
+fn width_bucket(arguments: &[Datum], inside: impl FnOnce() -> Result<Option<i64>>) -> Result<Datum> {
+    let (value, start, end, count) = (&arguments[0], &arguments[1], &arguments[2], arguments[3].integer());
+    if count <= 0 || start == end {
+        return Err(SqlError::coded("2201G", "width_bucket requires different bounds and a positive count"));
+    }
+    let before = start.cmp(end);
+    match (value.cmp(start) == before, value.cmp(end) == before) {
+        (true, _) => Ok(Datum::Integer(0)),
+        (_, true) => inside()?.map(Datum::Integer).ok_or_else(|| out_of_range(SqlType::Integer)),
+        _ => Ok(Datum::Integer(count + 1)),
+    }
+}
+
+fn series(arguments: &[Datum], sql_type: SqlType) -> Result<RowIterator> {
+    let (last, step) = (arguments[1].clone(), arguments.get(2).cloned().unwrap_or(Datum::Integer(1)));
+    let direction = step.numeric().signum().cmp(&0);
+    if direction.is_eq() {
+        return Err(SqlError::coded("22023", "step size cannot equal zero"));
+    }
+    let next = move |datum: &Datum| arithmetic(ArithmeticOp::Add, sql_type, datum, &step).ok();
+    let series = std::iter::successors(Some(arguments[0].clone()), next);
+    Ok(Box::new(series.take_while(move |datum| datum.cmp(&last) != direction).map(|datum| vec![datum])))
+}
+
+/// Removes the whitespace that may surround a number.
+pub(crate) fn trim(text: &str) -> &str {
+    text.trim_matches(|character| matches!(character, ' ' | '\t'..='\r'))
+}
+
+pub(crate) fn division_by_zero() -> SqlError {
+    ArithmeticError::DividedByZero.into()
+}
+
+pub(crate) fn check_square_root(is_negative: bool) -> Result<()> {
+    if is_negative {
+        return Err(SqlError::coded("2201F", "cannot take square root of a negative number"));
+    }
+    Ok(())
+}
+
+pub(crate) fn check_logarithm(number: f64) -> Result<()> {
+    if number <= 0.0 {
+        return Err(SqlError::coded("2201E", "cannot take logarithm of zero or a negative number"));
+    }
+    Ok(())
+}
+
+/// Checks the base of a power, given whether the exponent is negative and whether it is an integer.
+pub(crate) fn check_power(base: f64, is_negative: bool, is_integer: bool) -> Result<()> {
+    if base == 0.0 && is_negative {
+        return Err(SqlError::coded("2201F", "cannot raise zero to a negative power"));
+    }
+    if base < 0.0 && !is_integer {
+        return Err(SqlError::coded("2201F", "cannot raise a negative number to a fractional power"));
+    }
+    Ok(())
+}

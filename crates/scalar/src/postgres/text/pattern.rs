@@ -1,0 +1,255 @@
+//! LIKE, SIMILAR TO and the regular expression functions.
+
+use super::{
+    bytea::latin1,
+    character::lowercase,
+    regex::{Flags, Matches, Regex},
+};
+use crate::{
+    Datum, SqlError,
+    budget::Budget,
+    error::Result,
+    functions::{
+        pattern::checked_like,
+        text::{check_length, length, text},
+    },
+    postgres::{
+        MeteredEntry, SetEntry,
+        array::{self, Builder},
+    },
+};
+use std::{ops::Range, rc::Rc};
+
+pub(super) const METERED: &[MeteredEntry] = &[
+    ("~~", "text, text, text? -> bool", |a, budget| like(a[0].as_str(), a[1].as_str(), escape(a)?, budget)),
+    ("~~", "bytea, bytea -> bool", |a, budget| like(&latin1(&a[0]), &latin1(&a[1]), Some('\\'), budget)),
+    ("~~*", "text, text, text? -> bool", |a, budget| {
+        let pattern = lowercase(&with_backslashes(a[1].as_str(), escape(a)?));
+        like(&lowercase(a[0].as_str()), &pattern, Some('\\'), budget)
+    }),
+    ("_similar", "text, text, text? -> bool", |a, budget| {
+        Ok(similar(a, budget)?.is_match(a[0].as_str(), budget)?.into())
+    }),
+    ("~ regexp_like", "text, text, text? -> bool", |a, budget| {
+        Ok(regex(a, 2, budget)?.is_match(a[0].as_str(), budget)?.into())
+    }),
+    ("~*", "text, text -> bool", |a, budget| {
+        Ok(Regex::cached(a[1].as_str(), Flags::parse("i")?, budget)?.is_match(a[0].as_str(), budget)?.into())
+    }),
+    ("substring", "text, text, text? -> text", |a, budget| {
+        let regex = if a.len() == 3 { similar(a, budget)? } else { regex(a, 2, budget)? };
+        let groups = next_groups(&mut regex.matches(a[0].as_str(), 0), budget)?;
+        Ok(groups.elements().first().cloned().into())
+    }),
+    ("regexp_match", "text, text, text? -> text[]", |a, budget| {
+        next_groups(&mut regex(a, 2, budget)?.matches(a[0].as_str(), 0), budget)
+    }),
+    ("regexp_replace", "text, text, text, text? -> text", |a, budget| replace(a, &[], a.get(3), budget)),
+    ("regexp_replace", "text, text, text, int4, int4?, text? -> text", |a, budget| {
+        replace(a, &a[3..], a.get(5), budget)
+    }),
+    ("regexp_split_to_array", "text, text, text? -> text[]", split),
+    ("regexp_count", "text, text, int4?, text? -> int4", |a, budget| {
+        let (mut matches, mut count) = (regex(a, 3, budget)?.matches(a[0].as_str(), start(a.get(2))?), 0);
+        while matches.next(budget)?.is_some() {
+            count += 1;
+        }
+        Ok(Datum::Integer(count))
+    }),
+    ("regexp_substr", "text, text, int4?, int4?, text?, int4? -> text", |a, budget| {
+        Ok(locate(a, 4, budget)?.map(|range| &a[0].as_str()[range]).into())
+    }),
+    ("regexp_instr", "text, text, int4?, int4?, int4?, text?, int4? -> int4", |a, budget| {
+        let side @ 0..=1 = at_least(0, a.get(4), "endoption")? else {
+            return Err(SqlError::coded("22023", "endoption must be 0 or 1"));
+        };
+        let offset = locate(a, 5, budget)?.map(|range| [range.start, range.end][side]);
+        Ok(offset.map_or(0, |offset| length(&a[0].as_str()[..offset]) + 1).into())
+    }),
+];
+
+pub(super) const SETS: &[SetEntry] = &[
+    ("regexp_split_to_table", "text, text, text? -> text", |a, call| {
+        array::rows(split(a, call.budget)?, call.budget)
+    }),
+    ("regexp_matches", "text, text, text? -> text[]", |a, call| {
+        let (flags, mut all) = (Flags::parse(a.get(2).map_or("", Datum::as_str))?, Builder::default());
+        let mut matches = Regex::cached(a[1].as_str(), flags, call.budget)?.matches(a[0].as_str(), 0);
+        while let groups @ Datum::Array(_) = next_groups(&mut matches, call.budget)? {
+            all.push(groups)?;
+            if !flags.is_global {
+                break;
+            }
+        }
+        array::rows(all.finish(), call.budget)
+    }),
+];
+
+/// Returns the escape character, which is the third argument or a backslash.
+fn escape(arguments: &[Datum]) -> Result<Option<char>> {
+    let mut characters = arguments.get(2).map_or("\\", Datum::as_str).chars();
+    match (characters.next(), characters.next()) {
+        (escape, None) => Ok(escape),
+        _ => Err(SqlError::coded("22025", "the escape string must be empty or one character")),
+    }
+}
+
+/// Rewrites a pattern so that its escape character is the backslash.
+fn with_backslashes(pattern: &str, escape: Option<char>) -> String {
+    let (mut rewritten, mut characters) = (String::with_capacity(pattern.len()), pattern.chars());
+    while let Some(character) = characters.next() {
+        match character {
+            _ if Some(character) == escape => rewritten.extend(['\\'].into_iter().chain(characters.next())),
+            '\\' => rewritten += "\\\\",
+            _ => rewritten.push(character),
+        }
+    }
+    rewritten
+}
+
+fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<Datum> {
+    if pattern.chars().rev().take_while(|c| Some(*c) == escape).count() % 2 == 0 {
+        return checked_like(text, pattern, escape, budget);
+    }
+    // An incomplete escape sequence is an error only if matching reaches it.
+    let mut prefix = with_backslashes(pattern, escape);
+    prefix.pop();
+    match checked_like(text, &(prefix + "_%"), Some('\\'), budget)? {
+        Datum::Boolean(true) => {
+            Err(SqlError::coded("22025", "a LIKE pattern cannot end with its escape character"))
+        }
+        mismatch => Ok(mismatch),
+    }
+}
+
+/// Compiles a SIMILAR TO pattern. The part between two escaped double quotes becomes a capture group.
+fn similar(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
+    let pattern = with_backslashes(arguments[1].as_str(), escape(arguments)?);
+    let (mut regex, mut characters) = ("^(?:".to_string(), pattern.chars().peekable());
+    let (mut separators, mut brackets) = (["){1,1}?(", "){1,1}(?:"].into_iter(), 0);
+    let too_many =
+        || SqlError::coded("2200C", "a SIMILAR pattern can have at most two escaped double quotes");
+    while let Some(character) = characters.next() {
+        match (character, brackets) {
+            ('\\', 0) if characters.next_if_eq(&'"').is_some() => {
+                regex += separators.next().ok_or_else(too_many)?
+            }
+            ('\\', _) => regex.extend(characters.next().into_iter().flat_map(|escaped| ['\\', escaped])),
+            ('%', 0) => regex += ".*",
+            ('_', 0) => regex += ".",
+            ('(', 0) => regex += "(?:",
+            ('.' | '^' | '$', 0) => regex.extend(['\\', character]),
+            ('[', 0) => {
+                brackets = 1;
+                regex.push('[');
+                regex.extend(['^', ']'].iter().filter_map(|leading| characters.next_if_eq(leading)));
+            }
+            _ => {
+                brackets += i32::from(character == '[') - i32::from(character == ']' && brackets > 0);
+                regex.push(character);
+            }
+        }
+    }
+    Regex::cached(&(regex + ")$"), Flags::default(), budget)
+}
+
+/// Compiles the second argument with the flags at index `flags`, which must not include `g`.
+fn regex(arguments: &[Datum], flags: usize, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
+    let flags = Flags::parse(arguments.get(flags).map_or("", Datum::as_str))?;
+    if flags.is_global {
+        return Err(SqlError::coded("22023", "only regexp_matches and regexp_replace accept the flag g"));
+    }
+    Regex::cached(arguments[1].as_str(), flags, budget)
+}
+
+/// Validates an optional argument, which defaults to its minimum.
+fn at_least(min: i64, argument: Option<&Datum>, name: &str) -> Result<usize> {
+    match argument.map_or(min, Datum::integer) {
+        value if value >= min => Ok(value as usize),
+        value => Err(SqlError::coded("22023", format!("{name} must be at least {min}, found {value}"))),
+    }
+}
+
+/// Returns the number of characters before an optional start position.
+fn start(argument: Option<&Datum>) -> Result<usize> {
+    Ok(at_least(1, argument, "the start position")? - 1)
+}
+
+/// Returns the groups of the next match as an array, or NULL. Without groups, the whole match is returned.
+fn next_groups(matches: &mut Matches<'_>, budget: &mut Budget<'_>) -> Result<Datum> {
+    let Some(found) = matches.next(budget)? else { return Ok(Datum::Null) };
+    let groups = matches.groups(found, budget)?;
+    let groups = groups[usize::from(groups.len() > 1)..].iter().cloned();
+    array::collect(groups.map(|group| Ok(group.map(|range| &matches.text[range]).into())), budget)
+}
+
+/// Finds the substring for `regexp_substr` or `regexp_instr`. The group number follows the flags.
+fn locate(arguments: &[Datum], flags: usize, budget: &mut Budget<'_>) -> Result<Option<Range<usize>>> {
+    let mut matches =
+        regex(arguments, flags, budget)?.matches(arguments[0].as_str(), start(arguments.get(2))?);
+    let mut remaining = at_least(1, arguments.get(3), "the match number")?;
+    let group = at_least(0, arguments.get(flags + 1), "the group number")?;
+    while let Some(found) = matches.next(budget)? {
+        remaining -= 1;
+        if remaining == 0 {
+            let groups = matches.groups(found, budget)?;
+            return Ok(groups
+                .get(if (group, groups.len()) == (1, 1) { 0 } else { group })
+                .cloned()
+                .flatten());
+        }
+    }
+    Ok(None)
+}
+
+/// Implements `regexp_replace`. `selection` has the optional start position and match number.
+fn replace(
+    arguments: &[Datum],
+    selection: &[Datum],
+    flags: Option<&Datum>,
+    budget: &mut Budget<'_>,
+) -> Result<Datum> {
+    let [whole, pattern, template] = [0, 1, 2].map(|index| arguments[index].as_str());
+    let flags = Flags::parse(flags.map_or("", Datum::as_str))?;
+    // Match number 0 selects all matches.
+    let default = Datum::Integer((!flags.is_global).into());
+    let wanted = at_least(0, selection.get(1).or(Some(&default)), "the match number")?;
+    let mut matches = Regex::cached(pattern, flags, budget)?.matches(whole, start(selection.first())?);
+    let (mut replaced, mut end) = (String::new(), 0);
+    for number in (1..).take_while(|number| wanted == 0 || *number <= wanted) {
+        let Some(found) = matches.next(budget)? else { break };
+        if number < wanted {
+            continue;
+        }
+        budget.spend(template.len())?;
+        replaced += &whole[end..found.start];
+        end = found.end;
+        let groups = if template.contains('\\') { matches.groups(found, budget)? } else { Vec::new() };
+        let mut characters = template.chars().peekable();
+        while let Some(character) = characters.next() {
+            match characters.next_if(|next| character == '\\' && matches!(next, '1'..='9' | '&' | '\\')) {
+                None | Some('\\') => replaced.push(character),
+                Some(group) => {
+                    let range = groups.get(group.to_digit(10).unwrap_or(0) as usize).cloned().flatten();
+                    replaced += &whole[range.unwrap_or_default()];
+                }
+            }
+            check_length(replaced.len())?;
+        }
+    }
+    text(&(replaced + &whole[end..]))
+}
+
+fn split(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+    let (whole, mut parts, mut end) = (arguments[0].as_str(), Builder::default(), 0);
+    let mut matches = regex(arguments, 2, budget)?.matches(whole, 0);
+    while let Some(found) = matches.next(budget)? {
+        // An empty match does not count at either end of the string or directly after another match.
+        if found.start < whole.len() && found.end > end {
+            parts.push(whole[end..found.start].into())?;
+            end = found.end;
+        }
+    }
+    parts.push(whole[end..].into())?;
+    Ok(parts.finish())
+}

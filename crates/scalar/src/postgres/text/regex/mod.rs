@@ -1,0 +1,366 @@
+//! PostgreSQL's regular expressions, except for back references.
+//!
+//! `regex-automata` returns the match that a backtracking engine would find first. PostgreSQL instead returns
+//! the longest match, or the shortest if the pattern starts with a non-greedy quantifier, and then divides it
+//! among the groups by the same rule. Here, each subpattern is a contiguous slice of one Thompson automaton,
+//! so the same simulation finds both the match and its divisions. Every step is charged to the budget.
+
+mod compile;
+mod set;
+
+use super::character::is_word;
+use crate::{SqlError, budget::Budget, error::Result};
+use set::Set;
+use std::{cell::RefCell, collections::VecDeque, ops::Range, rc::Rc};
+
+/// Size of the per-thread cache that avoids recompiling a pattern for each row.
+const CACHED_MAX: usize = 16;
+
+/// The options of a regular expression.
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(super) struct Flags {
+    pub(super) is_global: bool,
+    ignores_case: bool,
+    /// Whether `.` and negated bracket expressions exclude the newline.
+    stops_at_newline: bool,
+    anchors_at_newline: bool,
+    is_expanded: bool,
+    is_literal: bool,
+}
+
+impl Flags {
+    pub(super) fn parse(letters: &str) -> Result<Flags> {
+        letters.chars().try_fold(Flags::default(), Flags::with)
+    }
+
+    fn with(mut self, letter: char) -> Result<Flags> {
+        match letter {
+            'g' => self.is_global = true,
+            'c' | 'i' => self.ignores_case = letter == 'i',
+            't' | 'x' => self.is_expanded = letter == 'x',
+            'q' => self.is_literal = true,
+            'm' | 'n' | 'p' | 's' | 'w' => {
+                self.stops_at_newline = "mnp".contains(letter);
+                self.anchors_at_newline = "mnw".contains(letter);
+            }
+            'b' | 'e' => {
+                return Err(SqlError::unsupported(format_args!("the regular expression flag {letter}")));
+            }
+            _ => return Err(SqlError::coded("22023", format!("invalid regular expression flag '{letter}'"))),
+        }
+        Ok(self)
+    }
+}
+
+/// A state of the automaton. Offsets are relative, and the state after the last one accepts.
+#[derive(Clone)]
+enum State {
+    Consume(Rc<Set>),
+    /// Continues both at the next state and at an offset.
+    Fork(isize),
+    Jump(isize),
+    /// A constraint, identified by the character that denotes it, such as `^` or the `y` of `\y`.
+    Constraint(char),
+    /// A lookahead or lookbehind constraint, whose pattern is the next `length` states.
+    Look {
+        length: usize,
+        is_behind: bool,
+        is_negated: bool,
+    },
+}
+
+/// A subpattern, with the structure that is needed to locate its groups.
+#[derive(Default)]
+struct Node {
+    /// The number of states.
+    length: usize,
+    is_greedy: Option<bool>,
+    /// Whether there are both greedy and non-greedy parts.
+    is_mixed: bool,
+    /// `None` if there are no groups.
+    shape: Option<Box<Shape>>,
+}
+
+enum Shape {
+    Group(usize, Node),
+    Sequence(Vec<Node>),
+    /// Each branch but the last is enclosed in a fork and a jump.
+    Branches(Vec<Node>),
+    /// Optional copies that each start with a fork, or a loop around one copy.
+    Repetition {
+        body: Node,
+        is_loop: bool,
+    },
+}
+
+/// The byte ranges of a match and its groups.
+type Groups = Vec<Option<Range<usize>>>;
+
+/// A compiled pattern.
+pub(super) struct Regex {
+    states: Vec<State>,
+    root: Node,
+    groups: usize,
+    /// Buffers for reuse. Nested constraints need one each.
+    spare: RefCell<Vec<Threads>>,
+}
+
+/// The active states, each with the leftmost offset from which it was reached, in order of that offset.
+#[derive(Default)]
+struct Threads {
+    current: Vec<(usize, usize)>,
+    next: Vec<(usize, usize)>,
+    pending: Vec<usize>,
+    /// For each state, the last generation that reached it.
+    visited: Vec<u64>,
+    generation: u64,
+}
+
+impl Regex {
+    /// Returns the compiled pattern, from this thread's cache if possible.
+    pub(super) fn cached(pattern: &str, flags: Flags, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
+        type Cached = (Flags, String, Rc<Regex>);
+        thread_local!(static CACHE: RefCell<VecDeque<Cached>> = const { RefCell::new(VecDeque::new()) });
+        let find = |cached: &Cached| (cached.0 == flags && cached.1 == pattern).then(|| cached.2.clone());
+        if let Some(regex) = CACHE.with_borrow(|cache| cache.iter().find_map(find)) {
+            return Ok(regex);
+        }
+        let regex = Rc::new(compile::compile(pattern, flags, budget)?);
+        CACHE.with_borrow_mut(|cache| {
+            cache.truncate(CACHED_MAX - 1);
+            cache.push_front((flags, pattern.to_string(), regex.clone()));
+        });
+        Ok(regex)
+    }
+
+    pub(super) fn is_match(&self, text: &str, budget: &mut Budget<'_>) -> Result<bool> {
+        Search { regex: self, text, budget }.any(&self.states, 0..text.len(), usize::MAX, |_| true)
+    }
+
+    /// Returns a cursor over the matches after the first `skipped` characters.
+    pub(super) fn matches(self: Rc<Regex>, text: &str, skipped: usize) -> Matches<'_> {
+        let offset = text.char_indices().map(|(offset, _)| offset).chain([text.len()]).nth(skipped);
+        Matches { regex: self, text, offset }
+    }
+}
+
+/// A cursor over the non-overlapping matches in a string.
+pub(super) struct Matches<'t> {
+    regex: Rc<Regex>,
+    pub(super) text: &'t str,
+    offset: Option<usize>,
+}
+
+impl Matches<'_> {
+    pub(super) fn next(&mut self, budget: &mut Budget<'_>) -> Result<Option<Range<usize>>> {
+        let Some(offset) = self.offset else { return Ok(None) };
+        let (regex, text, mut found) = (&*self.regex, self.text, None);
+        Search { regex, text, budget }.run(&regex.states, offset..text.len(), usize::MAX, &mut |range| {
+            found.insert(range).start + usize::from(regex.root.is_greedy != Some(false))
+        })?;
+        self.offset = found.as_ref().and_then(|found| {
+            Some(
+                found.end
+                    + if found.start == found.end { text[found.end..].chars().next()?.len_utf8() } else { 0 },
+            )
+        });
+        Ok(found)
+    }
+
+    /// Locates the groups of a match. Group 0 is the whole match.
+    pub(super) fn groups(&self, found: Range<usize>, budget: &mut Budget<'_>) -> Result<Groups> {
+        let (regex, mut groups) = (&*self.regex, vec![None; self.regex.groups + 1]);
+        budget.spend(groups.len())?;
+        groups[0] = Some(found.clone());
+        Search { regex, text: self.text, budget }.divide(&regex.root, &regex.states, found, &mut groups)?;
+        Ok(groups)
+    }
+}
+
+struct Search<'a, 'b> {
+    regex: &'a Regex,
+    text: &'a str,
+    budget: &'a mut Budget<'b>,
+}
+
+impl Search<'_, '_> {
+    /// Reports the leftmost match for each end offset in `range`, among those that start before `cutoff`.
+    /// `accept` returns the new cutoff.
+    fn run(
+        &mut self,
+        states: &[State],
+        range: Range<usize>,
+        mut cutoff: usize,
+        accept: &mut dyn FnMut(Range<usize>) -> usize,
+    ) -> Result<()> {
+        let (mut threads, mut at) = (self.regex.spare.borrow_mut().pop().unwrap_or_default(), range.start);
+        let Threads { current, next, pending, visited, generation } = &mut threads;
+        visited.resize(visited.len().max(states.len() + 1), 0);
+        current.clear();
+        while at < cutoff || !current.is_empty() {
+            // Skip the offsets at which no match can start.
+            match states.first().filter(|_| current.is_empty()) {
+                Some(State::Constraint('A')) if at > 0 => break,
+                Some(State::Consume(set)) if cutoff == usize::MAX => {
+                    let skipped =
+                        self.text[at..range.end].find(|c| set.contains(c)).unwrap_or(range.end - at);
+                    self.budget.spend(skipped)?;
+                    at += skipped;
+                }
+                _ => {}
+            }
+            let character = self.text[at..range.end].chars().next();
+            *generation += 1;
+            current.push((0, at));
+            for (first, start) in current.drain(..) {
+                pending.push(first);
+                while let Some(index) = pending.pop() {
+                    self.budget.spend(1)?;
+                    if start >= cutoff || std::mem::replace(&mut visited[index], *generation) == *generation {
+                        continue;
+                    }
+                    match states.get(index) {
+                        None => cutoff = cutoff.min(accept(start..at)),
+                        Some(State::Consume(set)) => {
+                            next.extend(character.filter(|c| set.contains(*c)).map(|_| (index + 1, start)));
+                        }
+                        Some(State::Fork(by)) => pending.extend([index + 1, index.wrapping_add_signed(*by)]),
+                        Some(State::Jump(by)) => pending.push(index.wrapping_add_signed(*by)),
+                        Some(State::Constraint(kind)) => {
+                            pending.extend(self.holds(*kind, at).then_some(index + 1))
+                        }
+                        Some(&State::Look { length, is_behind, is_negated }) => {
+                            let is_found = self.look(&states[index + 1..][..length], at, is_behind)?;
+                            pending.extend((is_found != is_negated).then_some(index + 1 + length));
+                        }
+                    }
+                }
+            }
+            let Some(character) = character else { break };
+            at += character.len_utf8();
+            std::mem::swap(current, next);
+        }
+        self.regex.spare.borrow_mut().push(threads);
+        self.budget.spend(8)
+    }
+
+    /// Returns whether a match starts before `cutoff` and has an end offset that `is_end` accepts.
+    fn any(
+        &mut self,
+        states: &[State],
+        range: Range<usize>,
+        cutoff: usize,
+        is_end: impl Fn(usize) -> bool,
+    ) -> Result<bool> {
+        let mut is_found = false;
+        self.run(states, range, cutoff, &mut |found| {
+            is_found = is_end(found.end);
+            if is_found { 0 } else { cutoff }
+        })?;
+        Ok(is_found)
+    }
+
+    fn matches_exactly(&mut self, states: &[State], range: Range<usize>) -> Result<bool> {
+        self.any(states, range.clone(), range.start + 1, |end| end == range.end)
+    }
+
+    fn holds(&self, constraint: char, at: usize) -> bool {
+        let sides = [self.text[..at].chars().next_back(), self.text[at..].chars().next()];
+        match (constraint, sides.map(|side| side.is_some_and(is_word))) {
+            ('A', _) => sides[0].is_none(),
+            ('Z', _) => sides[1].is_none(),
+            ('^', _) => matches!(sides[0], None | Some('\n')),
+            ('$', _) => matches!(sides[1], None | Some('\n')),
+            ('m', [before, after]) => !before && after,
+            ('M', [before, after]) => before && !after,
+            (_, [before, after]) => (before != after) == (constraint == 'y'),
+        }
+    }
+
+    fn look(&mut self, states: &[State], at: usize, is_behind: bool) -> Result<bool> {
+        if !is_behind {
+            return self.any(states, at..self.text.len(), at + 1, |_| true);
+        }
+        self.budget.spend(states.len())?;
+        let has_loop = states.iter().any(|state| matches!(state, State::Jump(..0)));
+        let from =
+            if has_loop { 0 } else { self.text.floor_char_boundary(at.saturating_sub(4 * states.len())) };
+        self.any(states, from..at, usize::MAX, |end| end == at)
+    }
+
+    /// Returns the offset, at least `min`, at which `head` prefers to end such that `tail` matches the rest.
+    fn boundary(
+        &mut self,
+        [head, tail]: [&[State]; 2],
+        is_greedy: Option<bool>,
+        range: Range<usize>,
+        min: usize,
+    ) -> Result<usize> {
+        let mut ends = Vec::new();
+        self.run(head, range.clone(), range.start + 1, &mut |found| {
+            ends.extend((found.end >= min).then_some(found.end));
+            usize::MAX
+        })?;
+        if is_greedy == Some(false) {
+            ends.reverse();
+        }
+        while let Some(end) = ends.pop() {
+            if ends.is_empty() || self.matches_exactly(tail, end..range.end)? {
+                return Ok(end);
+            }
+        }
+        Ok(range.end)
+    }
+
+    /// Locates the groups of `node`, which starts at `states[0]` and is known to match `range`.
+    fn divide(
+        &mut self,
+        node: &Node,
+        states: &[State],
+        mut range: Range<usize>,
+        groups: &mut Groups,
+    ) -> Result<()> {
+        let mut states = &states[..node.length];
+        match node.shape.as_deref() {
+            None => {}
+            Some(Shape::Group(number, body)) => {
+                groups[*number] = Some(range.clone());
+                self.divide(body, states, range, groups)?;
+            }
+            Some(Shape::Sequence(parts)) => {
+                for part in parts {
+                    let (head, tail) = states.split_at(part.length);
+                    let end = self.boundary([head, tail], part.is_greedy, range.clone(), 0)?;
+                    self.divide(part, head, range.start..end, groups)?;
+                    (states, range.start) = (tail, end);
+                }
+            }
+            Some(Shape::Branches(branches)) => {
+                for branch in branches {
+                    let is_last = branch.length == states.len();
+                    let own = &states[usize::from(!is_last)..][..branch.length];
+                    if is_last || self.matches_exactly(own, range.clone())? {
+                        return self.divide(branch, own, range, groups);
+                    }
+                    states = &states[branch.length + 2..];
+                }
+            }
+            Some(Shape::Repetition { body, is_loop }) => {
+                let own = &states[1..][..body.length];
+                if range.is_empty()
+                    && (body.is_greedy == Some(false) || !self.matches_exactly(own, range.clone())?)
+                {
+                    return Ok(());
+                }
+                // Only the last iteration sets the groups.
+                while let Some(tail) = states.get(if *is_loop { 0 } else { body.length + 1 }..) {
+                    match self.boundary([own, tail], body.is_greedy, range.clone(), range.start + 1)? {
+                        end if end == range.end => return self.divide(body, own, range, groups),
+                        end => (states, range.start) = (tail, end),
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+}
