@@ -119,8 +119,6 @@ INSERT INTO cards (card_id, card_id) VALUES (1, 2);
 > error: line 1, column 29: column CARD_ID is specified more than once
 INSERT INTO cards (card_id) VALUES (card_id);
 > error: line 1, column 37: column card_id does not exist
-INSERT INTO cards (card_id) VALUES (4) ON CONFLICT DO NOTHING;
-> error: line 1, column 1: expected INSERT INTO table [(columns)] followed by VALUES or a query; use UPSERT to update an existing row
 INSERT INTO names VALUES ('a', 1);
 > error: line 1, column 13: NAMES is a view and cannot be modified; modify CARDS instead
 UPSERT INTO cards (name) VALUES ('Eve');
@@ -141,8 +139,6 @@ DELETE FROM alerts;
 > error: line 1, column 13: ALERTS is an append-only stream; its rows cannot be updated or deleted
 DELETE FROM cards ORDER BY balance;
 > error: line 1, column 28: expected LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted
-DELETE FROM cards USING names WHERE card_id = 1;
-> error: line 1, column 1: expected DELETE FROM table [WHERE condition] [[ORDER BY …] LIMIT rows]
 SELECT card_id, balance FROM cards;
 > CARD_ID INTEGER | BALANCE INTEGER
 > 4 | 0

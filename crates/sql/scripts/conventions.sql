@@ -6,7 +6,7 @@ INSERT INTO people VALUES ('4111111111111111', 30), ('5500000000000004', 35), ('
 > INSERT 3
 -- as PostgreSQL
 SELECT age, AGE + 1, 1::text, abs(age) AS "Size" FROM public.people ORDER BY age;
-> age INTEGER | ?column? BIGINT | ?column? VARCHAR | Size BIGINT
+> age INTEGER | ?column? INTEGER | text VARCHAR | Size INTEGER
 > 30 | 31 | 1 | 30
 > 35 | 36 | 1 | 35
 > NULL | NULL | 1 | NULL
@@ -18,11 +18,11 @@ SELECT now() - interval '1 day 2 hours', date_trunc('day', now()), current_date 
 > 2024-05-05 05:08:09.000000 | 2024-05-06 00:00:00.000000 | 2024-05-05 00:00:00.000000 | 5 days 07:08:09
 SELECT extract(epoch FROM now()), date_part('dow', now()), extract(epoch FROM interval '5m') * 2,
     date_bin('15 minutes', now(), '2000-01-01'), '2024-05-06T09:08:09+02'::timestamptz = now();
-> extract DECIMAL | date_part INTEGER | ?column? DECIMAL | date_bin TIMESTAMP | ?column? BOOLEAN
-> 1714979289.000000000000 | 1 | 600.000000000000 | 2024-05-06 07:00:00.000000 | true
+> extract DECIMAL | date_part FLOAT | ?column? DECIMAL | date_bin TIMESTAMP | ?column? BOOLEAN
+> 1714979289.000000000000 | 1.0 | 600.000000000000 | 2024-05-06 07:00:00.000000 | true
 SELECT 1.256::numeric(10, 2),
     '{1, NULL}'::int[], (ARRAY['a', 'b c'])[2], ARRAY['a', 'b c'], 2 = ANY ('{1,2}');
-> ?column? DECIMAL | ?column? INTEGER[] | ?column? VARCHAR | ?column? VARCHAR[] | ?column? BOOLEAN
+> numeric DECIMAL | int4 INTEGER[] | array VARCHAR | array VARCHAR[] | ?column? BOOLEAN
 > 1.260000000000 | {1,NULL} | b c | {a,"b c"} | true
 SELECT * FROM unnest(ARRAY['a', 'b']) WITH ORDINALITY AS u (letter, n);
 > letter VARCHAR | n BIGINT
@@ -37,15 +37,15 @@ SELECT array_to_string(ARRAY(SELECT age FROM people ORDER BY 1), '+'), 'ab' OPER
 > array_to_string VARCHAR | ?column? BOOLEAN
 > 30+35 | true
 SELECT ARRAY[1] || ARRAY[2, 3] AS a, NULL::text[] || ARRAY['x'] AS b, array_remove(ARRAY[1, 2, 1], 1) AS c;
-> a BIGINT[] | b VARCHAR[] | c BIGINT[]
+> a INTEGER[] | b VARCHAR[] | c INTEGER[]
 > {1,2,3} | {x} | {2}
 SELECT unnest(ARRAY['a', 'b', 'c']), generate_series(1, 2);
-> unnest VARCHAR | generate_series BIGINT
+> unnest VARCHAR | generate_series INTEGER
 > a | 1
 > b | 2
 > c | NULL
-SELECT v[0], array_upper(v, 1), generate_subscripts(v, 1), unnest(v) FROM (SELECT '{3,6}'::int2vector AS v) t;
-> ?column? BIGINT | array_upper INTEGER | generate_subscripts INTEGER | unnest BIGINT
+SELECT v[0], array_upper(v, 1), generate_subscripts(v, 1), unnest(v) FROM (SELECT '3 6'::int2vector AS v) t;
+> v BIGINT | array_upper INTEGER | generate_subscripts INTEGER | unnest BIGINT
 > 3 | 1 | 0 | 3
 > 3 | 1 | 1 | 6
 SELECT * FROM other.people;

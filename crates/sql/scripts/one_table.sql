@@ -264,7 +264,12 @@ SELECT 9223372036854775807 + balance FROM cards;
 SELECT name FROM cards FOR UPDATE;
 > error: line 1, column 1: a query with FOR, SETTINGS, FORMAT or a pipe is not supported
 SELECT name FROM cards GROUP BY ROLLUP (name);
-> error: line 1, column 1: GROUP BY with ROLLUP, CUBE or GROUPING SETS is not supported
+> NAME VARCHAR
+> NULL
+> NULL
+> Ann
+> Bob
+> Zoë_%
 SELECT 1; DROP TABLE cards;
 > error: line 1, column 11: DDL cannot be combined with other statements in one request
 COMMIT;

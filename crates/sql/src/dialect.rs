@@ -5,8 +5,10 @@
 //! in these hooks covers every SQL construct. When a limit is exceeded, a hook unwinds the stack, because
 //! returning an error would only make the parser backtrack.
 
+pub(crate) mod postgres;
+
 use crate::{
-    ErrorKind, PlanBudget, SqlError,
+    Conventions, ErrorKind, PlanBudget, SqlError,
     budget::interrupt,
     limits::{NESTING_MAX, TEXT_BYTES_MAX},
 };
@@ -23,6 +25,7 @@ const STEPS_PER_HOOK: usize = 8;
 #[derive(Debug)]
 pub(crate) struct BoundedDialect {
     budget: PlanBudget,
+    is_postgresql: bool,
     /// For each token, how many more times an expression may be parsed from there.
     attempts_left: Vec<Cell<u8>>,
     /// Bounds the backtracking in clauses without expressions.
@@ -34,10 +37,16 @@ pub(crate) struct BoundedDialect {
 
 impl BoundedDialect {
     /// Creates the dialect for one statement of a script. Longer scripts are allowed less backtracking.
-    pub(crate) fn new(budget: &PlanBudget, tokens: usize, text_bytes: usize) -> BoundedDialect {
+    pub(crate) fn new(
+        conventions: Conventions,
+        budget: &PlanBudget,
+        tokens: usize,
+        text_bytes: usize,
+    ) -> BoundedDialect {
         let attempts = (4 * TEXT_BYTES_MAX / text_bytes).min(128);
         BoundedDialect {
             budget: budget.clone(),
+            is_postgresql: conventions == Conventions::PostgreSql,
             attempts_left: vec![Cell::new(attempts as u8); tokens + 1],
             hooks_left: Cell::new(16 * attempts * (tokens + 1)),
             depth: Cell::new(0),
@@ -81,6 +90,10 @@ impl Dialect for BoundedDialect {
         GenericDialect.prec_unknown()
     }
 
+    fn get_next_precedence(&self, parser: &Parser<'_>) -> Option<Result<u8, ParserError>> {
+        self.is_postgresql.then(|| postgres::precedence(parser))?.map(Ok)
+    }
+
     fn parse_prefix(&self, parser: &mut Parser<'_>) -> Option<Result<Expr, ParserError>> {
         if self.is_delegating.take() {
             return None;
@@ -91,8 +104,10 @@ impl Dialect for BoundedDialect {
         if depth >= NESTING_MAX {
             interrupt(too_deep());
         }
-        self.is_delegating.set(true);
-        let expr = parser.parse_prefix();
+        let expr = self.is_postgresql.then(|| postgres::prefix(parser)).flatten().unwrap_or_else(|| {
+            self.is_delegating.set(true);
+            parser.parse_prefix()
+        });
         self.depth.set(depth);
         // If this error were returned, the parser would retry `NOT` or `CASE` as a column name and could
         // misread the statement.
@@ -100,6 +115,11 @@ impl Dialect for BoundedDialect {
             interrupt(too_deep());
         }
         Some(expr)
+    }
+
+    fn is_column_alias(&self, keyword: &sqlparser::keywords::Keyword, parser: &mut Parser<'_>) -> bool {
+        use sqlparser::keywords::Keyword::{CONFLICT, ON};
+        !(*keyword == ON && parser.peek_keyword(CONFLICT)) && GenericDialect.is_column_alias(keyword, parser)
     }
 
     fn is_identifier_start(&self, character: char) -> bool {
@@ -119,7 +139,6 @@ impl Dialect for BoundedDialect {
         supports_empty_projections,
         supports_filter_during_aggregation,
         supports_from_first_select,
-        supports_group_by_expr,
         supports_group_by_with_modifier,
         supports_interval_options,
         supports_left_associative_joins_without_parens,

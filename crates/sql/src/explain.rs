@@ -3,11 +3,42 @@
 
 use crate::{
     Write,
-    expression::Expr,
+    expression::{Expr, Subquery},
     plan::{JoinKind, Node, Path, Placement, Scan},
     write::Action,
 };
 use tollgate_schema::catalog::Catalog;
+
+/// The options of EXPLAIN ANALYZE.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Analysis {
+    pub(crate) has_timing: bool,
+    pub(crate) has_summary: bool,
+}
+
+/// The subject of one line.
+pub(crate) enum Line<'n> {
+    Node(&'n Node),
+    Subquery(&'n Subquery),
+}
+
+/// Visits the lines of a plan in order, with their depths.
+pub(crate) fn visit_lines(node: &Node, mut depth: usize, visit: &mut dyn FnMut(Line<'_>, usize)) {
+    if !matches!(node, Node::Project { .. }) {
+        visit(Line::Node(node), depth);
+        depth += 1;
+    }
+    node.inputs().into_iter().for_each(|input| visit_lines(input, depth, visit));
+    node.expressions().into_iter().for_each(|expr| visit_subqueries(expr, depth, visit));
+}
+
+fn visit_subqueries(expr: &Expr, depth: usize, visit: &mut dyn FnMut(Line<'_>, usize)) {
+    expr.visit(&mut |expr| {
+        let Some(subquery) = expr.subquery() else { return };
+        visit(Line::Subquery(subquery), depth);
+        visit_lines(&subquery.node, depth + 1, visit);
+    });
+}
 
 pub(crate) fn query(node: &Node, catalog: &Catalog) -> Vec<String> {
     let mut lines = Vec::new();
@@ -19,21 +50,18 @@ pub(crate) fn write(write: &Write, catalog: &Catalog) -> Vec<String> {
     let mut lines = vec![format!("{} {}", write.verb, catalog.table(write.table).name)];
     match &write.action {
         Action::Insert(insert) => add(&insert.source, catalog, 1, &mut lines),
+        Action::Bulk(_) => {}
         Action::Change(change) => {
             lines.push(format!("  {}", scan(&change.scan, catalog)));
+            change.joined.iter().for_each(|joined| add(&joined.node, catalog, 1, &mut lines));
             add_subqueries(change.expressions(), catalog, 2, &mut lines);
         }
     }
     lines
 }
 
-fn add(node: &Node, catalog: &Catalog, mut depth: usize, lines: &mut Vec<String>) {
-    if let Some(step) = step(node, catalog) {
-        lines.push(format!("{}{step}", "  ".repeat(depth)));
-        depth += 1;
-    }
-    node.inputs().into_iter().for_each(|input| add(input, catalog, depth, lines));
-    add_subqueries(node.expressions().into_iter(), catalog, depth, lines);
+fn add(node: &Node, catalog: &Catalog, depth: usize, lines: &mut Vec<String>) {
+    visit_lines(node, depth, &mut |line, depth| lines.push(describe(line, depth, catalog)));
 }
 
 fn add_subqueries<'e>(
@@ -43,33 +71,38 @@ fn add_subqueries<'e>(
     lines: &mut Vec<String>,
 ) {
     for expr in exprs {
-        expr.visit(&mut |expr| {
-            let Some(subquery) = expr.subquery() else { return };
-            let when = if subquery.outer.is_empty() { "once" } else { "for each row" };
-            lines.push(format!("{}Subquery, run {when}", "  ".repeat(depth)));
-            add(&subquery.node, catalog, depth + 1, lines);
-        });
+        visit_subqueries(expr, depth, &mut |line, depth| lines.push(describe(line, depth, catalog)));
     }
 }
 
-/// Describes a node, or returns `None` if it is omitted from the output.
-fn step(node: &Node, catalog: &Catalog) -> Option<String> {
+fn describe(line: Line<'_>, depth: usize, catalog: &Catalog) -> String {
+    let text = match line {
+        Line::Node(node) => &step(node, catalog),
+        Line::Subquery(subquery) if subquery.outer.is_empty() => "Subquery, run once",
+        Line::Subquery(_) => "Subquery, run for each row",
+    };
+    format!("{}{text}", "  ".repeat(depth))
+}
+
+fn step(node: &Node, catalog: &Catalog) -> String {
     let step = match node {
-        Node::Project { .. } => return None,
-        Node::Scan(table_scan) => return Some(scan(table_scan, catalog)),
+        Node::Scan(table_scan) => return scan(table_scan, catalog),
         Node::Function { function, .. } => {
-            return Some(format!("Function scan on {}", function.name.to_uppercase()));
+            return format!("Function scan on {}", function.name.to_uppercase());
         }
+        Node::Project { .. } => "Project",
+        Node::Materialize { .. } => "Materialize",
         Node::Values { .. } => "Values scan",
         Node::Rows { .. } => "System catalog scan",
         Node::Filter { .. } => "Filter",
-        Node::Join { kind: JoinKind::Inner, .. } => "Inner join",
+        Node::Join { kind: JoinKind::Inner | JoinKind::Dependent, .. } => "Inner join",
         Node::Join { kind: JoinKind::Left, .. } => "Left join",
         Node::Join { kind: JoinKind::Anti, .. } => "Anti join",
         Node::HashLookup { keys, .. } if keys.is_empty() => "Materialize",
         Node::HashLookup { .. } => "Hash lookup",
         Node::Partitionwise { .. } => "For each partition",
         Node::Group { keys, .. } if keys.is_empty() => "Aggregate",
+        Node::Group { sets, .. } if sets.len() > 1 => "Grouping sets",
         Node::Group { .. } => "Group",
         Node::Window { .. } => "Window",
         Node::Distinct { .. } => "Distinct",
@@ -82,7 +115,7 @@ fn step(node: &Node, catalog: &Catalog) -> Option<String> {
         Node::Recursion { .. } => "Recursive union",
         Node::WorkTableScan { .. } => "Work table scan",
     };
-    Some(step.to_string())
+    step.to_string()
 }
 
 fn scan(scan: &Scan, catalog: &Catalog) -> String {

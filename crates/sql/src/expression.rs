@@ -31,7 +31,10 @@ pub(crate) enum Expr {
     In(Box<Expr>, Arc<[Datum]>),
     /// `value IN (subquery)`.
     InSubquery(Box<Expr>, Arc<Subquery>),
+    /// VoltDB's arithmetic.
     Arithmetic(ArithmeticOp, Box<[Expr; 2]>),
+    /// PostgreSQL's integer arithmetic, with its result type. Its other operators and its casts are calls.
+    Integer(ArithmeticOp, SqlType, Box<[Expr; 2]>),
     Cast(Box<Expr>, SqlType),
     /// Alternating conditions and results, followed by the ELSE result.
     Case(Vec<Expr>),
@@ -39,6 +42,22 @@ pub(crate) enum Expr {
     Array(Vec<Expr>),
     Call(Arc<Function>, Vec<Expr>),
     Subquery(SubqueryUse, Arc<Subquery>),
+    /// An operation whose result differs between evaluations. Each call in the SQL text has its own cache
+    /// index, so only its copies are equal to it.
+    Volatile(Volatile, usize, Vec<Expr>),
+}
+
+/// The operation of an [`Expr::Volatile`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Volatile {
+    Random,
+    Uuid,
+    ClockTimestamp,
+    Sleep,
+    /// Stores the first operand in the cache, and returns the second.
+    Bind,
+    /// Returns the value that the enclosing `Bind` has stored.
+    Bound,
 }
 
 /// The way an expression uses a subquery's rows.
@@ -60,6 +79,8 @@ pub(crate) struct Subquery {
     /// The slots of enclosing queries that the subquery reads. Its result is reused until one of them
     /// changes.
     pub(crate) outer: Vec<Slot>,
+    /// Whether the subquery is correlated and calls a volatile function, so that its result is never reused.
+    pub(crate) is_volatile: bool,
     /// Index of the cache that holds the result.
     pub(crate) cache: usize,
 }
@@ -89,14 +110,17 @@ impl Expr {
             | Expr::In(one, _)
             | Expr::InSubquery(one, _)
             | Expr::Cast(one, _) => std::slice::from_ref(one),
-            Expr::Compare(_, two) | Expr::Identical(two) | Expr::Any(_, two) | Expr::Arithmetic(_, two) => {
-                &two[..]
-            }
+            Expr::Compare(_, two)
+            | Expr::Identical(two)
+            | Expr::Any(_, two)
+            | Expr::Arithmetic(_, two)
+            | Expr::Integer(_, _, two) => &two[..],
             Expr::And(all)
             | Expr::Or(all)
             | Expr::Case(all)
             | Expr::Coalesce(all)
             | Expr::Array(all)
+            | Expr::Volatile(_, _, all)
             | Expr::Call(_, all) => all,
         }
     }
@@ -109,14 +133,17 @@ impl Expr {
             | Expr::In(one, _)
             | Expr::InSubquery(one, _)
             | Expr::Cast(one, _) => std::slice::from_mut(one),
-            Expr::Compare(_, two) | Expr::Identical(two) | Expr::Any(_, two) | Expr::Arithmetic(_, two) => {
-                &mut two[..]
-            }
+            Expr::Compare(_, two)
+            | Expr::Identical(two)
+            | Expr::Any(_, two)
+            | Expr::Arithmetic(_, two)
+            | Expr::Integer(_, _, two) => &mut two[..],
             Expr::And(all)
             | Expr::Or(all)
             | Expr::Case(all)
             | Expr::Coalesce(all)
             | Expr::Array(all)
+            | Expr::Volatile(_, _, all)
             | Expr::Call(_, all) => all,
         }
     }
@@ -133,6 +160,24 @@ impl Expr {
             Expr::InSubquery(_, subquery) | Expr::Subquery(_, subquery) => Some(subquery),
             _ => None,
         }
+    }
+
+    /// Returns whether both expressions are equal, including the scales of their constants.
+    pub(crate) fn is_identical(&self, other: &Expr) -> bool {
+        fn has_same_literals(pair: (&Expr, &Expr)) -> bool {
+            match pair {
+                (Expr::Literal(left), Expr::Literal(right)) => left.is_identical(right),
+                (left, right) => left.operands().iter().zip(right.operands()).all(has_same_literals),
+            }
+        }
+        self == other && has_same_literals((self, other))
+    }
+
+    /// Returns whether two evaluations for the same row may give different results.
+    pub(crate) fn is_volatile(&self) -> bool {
+        matches!(self, Expr::Volatile(..))
+            || self.subquery().is_some_and(|subquery| subquery.is_volatile)
+            || self.operands().iter().any(Expr::is_volatile)
     }
 
     /// Adds the slots that this expression reads to `slots`.

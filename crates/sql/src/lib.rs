@@ -9,7 +9,9 @@
 //! briefly. [`PlanBudget`] and [`Usage`] bound CPU and memory. A front end adds tables and functions through
 //! [`Extension`]. This crate performs no I/O and reads no clock.
 
+pub mod constraints;
 mod dialect;
+pub mod embedded;
 mod execute;
 mod explain;
 mod expression;
@@ -17,6 +19,7 @@ mod optimize;
 pub mod plan;
 mod planner;
 mod query;
+mod query_syntax;
 mod script;
 pub mod system_view;
 #[cfg(test)]
@@ -24,10 +27,16 @@ mod tests;
 mod transaction;
 mod write;
 
-pub use execute::{Environment, Partitions, SnapshotSource};
+pub use execute::{Clock, Environment, Partitions, SnapshotSource};
+pub use planner::procedure_call::{CallParameter, CallPlan, ProcedureCall};
 pub use planner::{Conventions, Parameter, PlanContext, Plans, Statement, describe_view, plan};
 pub use query::{PartitionScope, Query, Row};
-pub use script::{Script, only_reads};
-pub use tollgate_scalar::*;
-pub use transaction::Transaction;
-pub use write::{ChangeSize, Verb, Write};
+pub use script::{Script, main_keyword, only_reads};
+use tollgate_scalar::error;
+pub use tollgate_scalar::{
+    Column, Constraint, Datum, ErrorKind, Extension, Function, Interval, Numeric, PlanBudget, Random,
+    ResultSet, RowIterator, SqlError, SqlType, TableFunction, Usage, budget, cast, datum, functions, limits,
+    numeric, postgres,
+};
+pub use transaction::{Outcome, Transaction};
+pub use write::{ChangeSize, Verb, Write, storage_error};

@@ -53,6 +53,12 @@ pub(crate) enum Node {
         carried: Vec<Slot>,
         cache: usize,
     },
+    /// Emits the input's rows, which are computed once and shared by all nodes with the same cache.
+    Materialize {
+        input: Box<Node>,
+        slots: Vec<Slot>,
+        cache: usize,
+    },
     /// Runs the input once per partition. The input never combines rows of different partitions, and the rest
     /// of the statement reads no partitioned tables.
     Partitionwise {
@@ -63,6 +69,8 @@ pub(crate) enum Node {
     Group {
         input: Box<Node>,
         keys: Vec<(Slot, Expr)>,
+        /// The grouping sets, if any. Each is a copy of `keys` in which literals replace some of the slots.
+        sets: Vec<Vec<(Slot, Expr)>>,
         aggregates: Vec<(Slot, Aggregate)>,
     },
     Window {
@@ -120,6 +128,8 @@ pub(crate) struct WorkTable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum JoinKind {
     Inner,
+    /// An inner join whose right side is neither reordered nor materialized.
+    Dependent,
     Left,
     /// Emits only the left rows that have no match.
     Anti,
@@ -176,6 +186,8 @@ pub(crate) struct SummaryKey {
     pub(crate) load: Load,
     /// The period to which a timestamp is truncated.
     pub(crate) period: Option<Period>,
+    /// The positive timestamp before which rows are not combined, because time zones were irregular.
+    pub(crate) since_us: Option<i64>,
     /// Width of this column in the packed 64-bit key. Strings are dictionary-encoded.
     pub(crate) bits: u32,
 }
@@ -207,6 +219,7 @@ pub(crate) struct Load {
     pub(crate) slot: Slot,
     pub(crate) location: row::Slot,
     pub(crate) column_type: Type,
+    pub(crate) refinement: Option<tollgate_schema::refinement::Refinement>,
 }
 
 /// The partitions that a scan must read.
@@ -272,6 +285,8 @@ pub(crate) struct Aggregate {
     pub(crate) is_distinct: bool,
     pub(crate) filter: Option<Expr>,
     pub(crate) order: Vec<SortKey>,
+    /// The result type under PostgreSQL's conventions, or `None` under VoltDB's.
+    pub(crate) postgres_type: Option<crate::SqlType>,
     /// If set, the aggregate merges the scan's partial results instead of evaluating arguments.
     pub(crate) subtotal: Option<Subtotal>,
 }
@@ -280,7 +295,6 @@ pub(crate) struct Aggregate {
 pub(crate) enum AggregateKind {
     Count,
     Sum,
-    /// The sum divided by the count, in the type of the argument.
     Average,
     Min,
     Max,
@@ -288,6 +302,12 @@ pub(crate) enum AggregateKind {
         is_sample: bool,
         is_root: bool,
     },
+    BitAnd,
+    BitOr,
+    BitXor,
+    /// A statistic of two variables, such as `CORR`.
+    Regression(crate::postgres::number::statistics::Statistic),
+    Mode,
     /// A percentile. The second argument is the fraction.
     Percentile {
         interpolates: bool,
@@ -295,6 +315,7 @@ pub(crate) enum AggregateKind {
     Array,
     /// `STRING_AGG`. The second argument is the separator.
     Text,
+    Json(crate::postgres::json::JsonAggregate),
 }
 
 /// One window function.
@@ -306,12 +327,41 @@ pub(crate) struct Window {
     pub(crate) arguments: Vec<Expr>,
     pub(crate) partition: Vec<Expr>,
     pub(crate) order: Vec<SortKey>,
-    /// True for a ROWS frame and false for a RANGE frame.
-    pub(crate) counts_rows: bool,
-    pub(crate) bounds: [FrameBound; 2],
+    pub(crate) frame: WindowFrame,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct WindowFrame {
+    pub(crate) unit: FrameUnit,
+    pub(crate) bounds: [FrameBound; 2],
+    pub(crate) exclusion: Exclusion,
+}
+
+impl Default for WindowFrame {
+    fn default() -> WindowFrame {
+        let bounds = [FrameBound::Unbounded, FrameBound::Current];
+        WindowFrame { unit: FrameUnit::Range(None), bounds, exclusion: Exclusion::NoOthers }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum FrameUnit {
+    Rows,
+    Groups,
+    /// Differences in the sort key. Intervals are added in this zone, which is `None` for a time of day.
+    Range(Option<crate::postgres::TimeZone>),
+}
+
+/// The EXCLUDE option of a window frame.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Exclusion {
+    NoOthers,
+    CurrentRow,
+    Group,
+    Ties,
+}
+
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum WindowFunction {
     RowNumber,
     Rank,
@@ -321,20 +371,35 @@ pub(crate) enum WindowFunction {
     Ntile,
     Lag,
     Lead,
-    FirstValue,
+    /// NTH_VALUE, or FIRST_VALUE if it has one argument.
+    NthValue,
     LastValue,
     Aggregate(Aggregate),
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(crate) enum FrameBound {
     Unbounded,
     Current,
-    Preceding(crate::Datum),
-    Following(crate::Datum),
+    Preceding(Expr),
+    Following(Expr),
+}
+
+impl FrameBound {
+    pub(crate) fn offset(&self) -> Option<&Expr> {
+        match self {
+            FrameBound::Preceding(offset) | FrameBound::Following(offset) => Some(offset),
+            FrameBound::Unbounded | FrameBound::Current => None,
+        }
+    }
 }
 
 impl Aggregate {
+    /// Returns whether both aggregates return the same result, unlike `SUM(x * 1.0)` and `SUM(x * 1.00)`.
+    pub(crate) fn is_identical(&self, other: &Aggregate) -> bool {
+        self == other && self.expressions().zip(other.expressions()).all(|(a, b)| a.is_identical(b))
+    }
+
     pub(crate) fn expressions(&self) -> impl Iterator<Item = &Expr> {
         self.arguments.iter().chain(&self.filter).chain(self.order.iter().map(|key| &key.expr))
     }
@@ -345,6 +410,7 @@ impl Window {
         let aggregate =
             if let WindowFunction::Aggregate(aggregate) = &self.function { Some(aggregate) } else { None };
         let own = self.arguments.iter().chain(&self.partition).chain(self.order.iter().map(|key| &key.expr));
+        let own = own.chain(self.frame.bounds.iter().filter_map(FrameBound::offset));
         own.chain(aggregate.into_iter().flat_map(Aggregate::expressions))
     }
 
@@ -402,6 +468,7 @@ impl Node {
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
+            | Node::Materialize { input, .. }
             | Node::Partitionwise { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
@@ -423,6 +490,7 @@ impl Node {
             Node::Filter { input, .. }
             | Node::Project { input, .. }
             | Node::HashLookup { input, .. }
+            | Node::Materialize { input, .. }
             | Node::Partitionwise { input, .. }
             | Node::Group { input, .. }
             | Node::Window { input, .. }
@@ -454,6 +522,7 @@ impl Node {
                 keys.iter().map(|key| &key.expr).chain([offset, limit]).collect()
             }
             Node::Rows { .. }
+            | Node::Materialize { .. }
             | Node::Partitionwise { .. }
             | Node::Union { .. }
             | Node::Intersection { .. }
@@ -466,6 +535,12 @@ impl Node {
     pub(crate) fn visit<'n>(&'n self, visit: &mut dyn FnMut(&'n Node)) {
         visit(self);
         self.inputs().into_iter().for_each(|input| input.visit(visit));
+    }
+
+    /// Returns whether two runs with the same outer row may produce different rows.
+    pub(crate) fn is_volatile(&self) -> bool {
+        self.expressions().into_iter().any(Expr::is_volatile)
+            || !matches!(self, Node::Materialize { .. }) && self.inputs().into_iter().any(Node::is_volatile)
     }
 
     /// Returns the slots written by this node and its descendants.
@@ -514,7 +589,9 @@ impl Node {
             | Node::HashLookup { input, carried, .. }
             | Node::Window { input, carried, .. }
             | Node::Sort { input, carried, .. } => *carried = needed_from(input, needed),
-            Node::Intersection { slots, .. } | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
+            Node::Materialize { slots, .. }
+            | Node::Intersection { slots, .. }
+            | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
             _ => {}
         }
         self.expressions().into_iter().for_each(|expr| expr.add_slots(needed));

@@ -5,7 +5,8 @@ use crate::{
     budget::{Budget, held_bytes},
     datum::bytes_of,
     error::Result,
-    execute::{Context, Flow, Frame, scan::partition_of},
+    execute::{Context, Flow, Frame, Profile, scan::partition_of},
+    explain::{Analysis, Line, visit_lines},
     expression::{Expr, Slot},
     plan::{Node, Path, Placement, Scan, visit_scans},
 };
@@ -15,11 +16,12 @@ use tollgate_schema::{catalog::TableId, ring::Ring};
 /// A planned query, which can be run any number of times.
 #[derive(Debug)]
 pub struct Query {
-    node: Node,
-    frame: Frame,
+    pub(crate) node: Node,
+    pub(crate) frame: Frame,
     columns: Vec<Column>,
-    slots: Vec<Slot>,
+    pub(crate) slots: Vec<Slot>,
     explanation: Option<ResultSet>,
+    analysis: Option<Analysis>,
 }
 
 /// The partitions that a statement needs.
@@ -78,7 +80,7 @@ impl<'r> Row<'r> {
 
 impl Query {
     pub(crate) fn new(node: Node, frame: Frame, columns: Vec<Column>, slots: Vec<Slot>) -> Query {
-        Query { node, frame, columns, slots, explanation: None }
+        Query { node, frame, columns, slots, explanation: None, analysis: None }
     }
 
     /// Turns the query into an EXPLAIN that returns `lines` instead of running.
@@ -88,13 +90,18 @@ impl Query {
         Query { explanation: Some(ResultSet { columns: columns.clone(), rows }), columns, ..self }
     }
 
+    /// Makes an EXPLAIN run the query and add measurements to its lines.
+    pub(crate) fn with_analysis(self, analysis: Option<Analysis>) -> Query {
+        Query { analysis, ..self }
+    }
+
     pub fn columns(&self) -> &[Column] {
         &self.columns
     }
 
-    /// Returns the output of an EXPLAIN statement, which needs no partition access.
+    /// Returns the output of an EXPLAIN without ANALYZE, which needs no partition access.
     pub fn explanation(&self) -> Option<&ResultSet> {
-        self.explanation.as_ref()
+        self.explanation.as_ref().filter(|_| self.analysis.is_none())
     }
 
     /// Returns the tables, streams and materialized views that the query reads.
@@ -155,10 +162,11 @@ impl Query {
         mut visit: impl FnMut(Row<'_>, &mut Budget<'_>) -> Result<()>,
     ) -> Result<()> {
         if let Some(explanation) = &self.explanation {
-            return explanation
-                .rows
-                .iter()
-                .try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
+            let mut rows = explanation.rows.clone();
+            if let Some(analysis) = self.analysis {
+                self.analyze(analysis, &mut rows, context)?;
+            }
+            return rows.iter().try_for_each(|data| visit(Row { data, slots: &[0] }, &mut context.budget));
         }
         if let Partitions::Sequential(_) = partitions {
             context.snapshot_replicated(&self.node)?;
@@ -169,6 +177,31 @@ impl Query {
                 .map(|()| Flow::Continue)
         };
         self.node.run(context, &mut sink).map(drop)
+    }
+
+    /// Runs the query, discards its result and adds the measurements to the lines of its plan.
+    #[cold]
+    fn analyze(
+        &self,
+        analysis: Analysis,
+        lines: &mut Vec<Vec<Datum>>,
+        context: &mut Context<'_>,
+    ) -> Result<()> {
+        let started = context.clock.map(|clock| (clock.stopwatch_ns, (clock.stopwatch_ns)()));
+        context.profile =
+            Some(Box::new(Profile::new(context.clock.filter(|_| analysis.has_timing).copied())));
+        context.snapshot_replicated(&self.node)?;
+        self.node.run(context, &mut |_| Ok(Flow::Continue))?;
+        if let Some((now, start)) = started.filter(|_| analysis.has_summary) {
+            lines.push(vec![format!("Execution Time: {:.3} ms", (now() - start) as f64 / 1e6).into()]);
+        }
+        let mut texts = lines.iter_mut().flatten();
+        visit_lines(&self.node, 0, &mut |line, _| {
+            if let (Some(text), Line::Node(node), Some(profile)) = (texts.next(), line, &context.profile) {
+                *text = format!("{text} {}", profile.describe(node)).into();
+            }
+        });
+        Ok(())
     }
 
     /// Runs the query and collects its result.

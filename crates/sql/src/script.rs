@@ -2,11 +2,15 @@
 //! is first rewritten at the token level.
 
 use crate::{
-    ErrorKind, PlanBudget, SqlError,
+    Conventions, ErrorKind, PlanBudget, SqlError,
     budget::interruptible,
-    dialect::{BoundedDialect, too_deep},
+    dialect::{BoundedDialect, postgres, too_deep},
     error::Result,
-    limits::{NAME_BYTES_MAX, NESTING_MAX, PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX, WORDS_MAX},
+    limits::{
+        NAME_BYTES_MAX, NESTING_MAX, PARAMETERS_MAX, POSTGRES_PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX,
+        WORDS_MAX,
+    },
+    query_syntax,
 };
 use sqlparser::{
     ast,
@@ -53,14 +57,26 @@ fn with_stack<T>(levels: usize, work: impl FnOnce() -> T) -> T {
 #[derive(Debug)]
 pub(crate) struct Syntax {
     pub(crate) tree: ast::Statement,
+    /// The WITH clause of a write statement.
+    pub(crate) with: Option<ast::With>,
     pub(crate) span: Span,
     /// Whether the statement is an UPSERT. The parser lacks that keyword, so `tree` holds an INSERT.
     pub(crate) is_upsert: bool,
     /// Whether the statement is prefixed with EXPLAIN.
     pub(crate) is_explanation: bool,
+    pub(crate) analysis: Option<crate::explain::Analysis>,
 }
 
 impl Script {
+    /// Parses a script under VoltDB conventions.
+    ///
+    /// # Errors
+    ///
+    /// See [`Script::parse_as`].
+    pub fn parse(text: &str, budget: &PlanBudget) -> Result<Option<Script>> {
+        Script::parse_as(text, Conventions::VoltDb, budget)
+    }
+
     /// Parses semicolon-separated statements whose parameters are either all `?` or all `$n`. `budget` also
     /// covers planning the script later.
     ///
@@ -69,7 +85,7 @@ impl Script {
     /// # Errors
     ///
     /// Fails if `text` is empty, has a syntax error or exceeds a limit.
-    pub fn parse(text: &str, budget: &PlanBudget) -> Result<Option<Script>> {
+    pub fn parse_as(text: &str, conventions: Conventions, budget: &PlanBudget) -> Result<Option<Script>> {
         if text.len() > TEXT_BYTES_MAX {
             return Err(SqlError::new(
                 ErrorKind::Limit,
@@ -85,8 +101,8 @@ impl Script {
         let mut script =
             Script { statements: Vec::new(), parameters: 0, budget: budget.clone(), bytes, levels: 0 };
         budget.hold(bytes)?;
-        let mut tokens = tokenize(text)?;
-        script.parameters = number_parameters(&mut tokens)?;
+        let mut tokens = tokenize(text, conventions)?;
+        script.parameters = number_parameters(&mut tokens, conventions)?;
         for tokens in
             tokens.split(|token| token.token == Token::SemiColon).filter(|tokens| !tokens.is_empty())
         {
@@ -96,9 +112,9 @@ impl Script {
                     format!("too many statements (limit {STATEMENTS_MAX})"),
                 ));
             }
-            let levels = count_levels(tokens)?;
+            let levels = count_levels(tokens, conventions)?;
             script.levels = script.levels.max(levels);
-            script.statements.push(with_stack(levels, || syntax(tokens, text.len(), budget))?);
+            script.statements.push(with_stack(levels, || syntax(tokens, conventions, text.len(), budget))?);
         }
         if script.statements.is_empty() {
             return Err(SqlError::syntax("the SQL text contains no statement"));
@@ -117,11 +133,24 @@ impl Script {
     }
 }
 
-/// Returns whether every statement in `text` is a query, based on its first word.
+/// Returns the first token of a statement, or the keyword that follows its WITH clause.
+pub fn main_keyword(statement: &str) -> Option<lexer::Token<'_>> {
+    let (mut tokens, mut depth, mut follows_group) = (Lexer::new(statement), 0_isize, false);
+    let first = tokens.next()?;
+    let is_main = |token: &lexer::Token<'_>| {
+        depth += isize::from(token.is("(")) - isize::from(token.is(")"));
+        std::mem::replace(&mut follows_group, depth == 0 && token.is(")"))
+            && token.is_any(&["SELECT", "INSERT", "UPDATE", "DELETE"])
+    };
+    first.is("WITH").then(|| tokens.find(is_main)).flatten().or(Some(first))
+}
+
+/// Returns whether every statement in `text` is a query, based on its [`main_keyword`].
 pub fn only_reads(text: &str) -> bool {
-    let is_query = |first: lexer::Token<'_>| first.is_any(&["(", "SELECT", "WITH", "VALUES", "EXPLAIN"]);
+    let is_query =
+        |first: lexer::Token<'_>| first.is_any(&["(", "SELECT", "WITH", "VALUES", "TABLE", "EXPLAIN"]);
     text.len() > TEXT_BYTES_MAX
-        || lexer::statements(text).all(|at| Lexer::new(&text[at]).next().is_none_or(is_query))
+        || lexer::statements(text).all(|at| main_keyword(&text[at]).is_none_or(is_query))
 }
 
 /// Estimates the memory for the tokens and syntax trees of `text` before they are allocated.
@@ -146,9 +175,10 @@ fn syntax_bytes(text: &str) -> usize {
 }
 
 /// Converts the lexer's tokens for the parser.
-fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
+fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> {
     let (mut locator, mut tokens, mut is_first) = (Locator::new(text), Vec::new(), true);
-    for lexeme in Lexer::new(text) {
+    let mut lexer = Lexer::new(text);
+    while let Some(lexeme) = lexer.next() {
         let Position { line, column } = locator.position(lexeme.start);
         let start = Location::new(line.into(), column.into());
         let span = Span::new(start, start);
@@ -157,7 +187,13 @@ fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>> {
                 SqlError::syntax("DDL cannot be combined with other statements in one request").at(span)
             );
         }
-        let token = lexeme.decode().map_err(|message| SqlError::syntax(message).at(span))?;
+        let token = match conventions {
+            Conventions::VoltDb => lexeme.decode().map(Some),
+            Conventions::PostgreSql => {
+                postgres::decode(lexeme, &mut lexer, tokens.last().map(|last: &TokenWithSpan| &last.token))
+            }
+        };
+        let Some(token) = token.map_err(|message| SqlError::syntax(message).at(span))? else { continue };
         if let Token::Word(word) = &token {
             check_name(&word.value, span)?;
         }
@@ -175,13 +211,17 @@ pub(crate) fn check_name(name: &str, span: Span) -> Result<()> {
 }
 
 /// Returns an upper bound on the depth of a statement's syntax tree, and enforces the limits on it.
-fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
-    let (mut words, mut depth, mut deepest) = (0, 0_usize, 0);
-    for TokenWithSpan { token, span } in tokens {
+fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<usize> {
+    let (mut words, mut depth, mut deepest, mut constant_end) = (0, 0_usize, 0, 0);
+    for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
+        // A constant at the start of a list item is a leaf of the tree, however long the list is.
+        if conventions == Conventions::PostgreSql && matches!(token, Token::LParen | Token::Comma) {
+            constant_end = at + 1 + postgres::constant_length(&tokens[at + 1..]);
+        }
         match token {
             Token::LParen => depth += 1,
             Token::RParen => depth = depth.saturating_sub(1),
-            _ => words += usize::from(is_counted(token)),
+            _ => words += usize::from(at >= constant_end && is_counted(token)),
         }
         deepest = deepest.max(depth);
         if depth > NESTING_MAX {
@@ -197,7 +237,8 @@ fn count_levels(tokens: &[TokenWithSpan]) -> Result<usize> {
 }
 
 /// Rewrites each `?` as `$n` and returns the number of parameters.
-fn number_parameters(tokens: &mut [TokenWithSpan]) -> Result<usize> {
+fn number_parameters(tokens: &mut [TokenWithSpan], conventions: Conventions) -> Result<usize> {
+    let limit = if conventions == Conventions::VoltDb { PARAMETERS_MAX } else { POSTGRES_PARAMETERS_MAX };
     let (mut marks, mut highest) = (0, 0);
     for TokenWithSpan { token, span } in tokens {
         let Token::Placeholder(name) = token else { continue };
@@ -214,39 +255,79 @@ fn number_parameters(tokens: &mut [TokenWithSpan]) -> Result<usize> {
                 .at(*span));
             }
         }
-        if marks.max(highest) > PARAMETERS_MAX {
-            return Err(SqlError::new(
-                ErrorKind::Limit,
-                format!("too many parameters (limit {PARAMETERS_MAX})"),
-            )
-            .at(*span));
+        if marks.max(highest) > limit {
+            return Err(
+                SqlError::new(ErrorKind::Limit, format!("too many parameters (limit {limit})")).at(*span)
+            );
         }
     }
     Ok(marks.max(highest))
 }
 
 /// Parses one statement. `tokens` must not be empty.
-fn syntax(tokens: &[TokenWithSpan], text_bytes: usize, budget: &PlanBudget) -> Result<Syntax> {
+fn syntax(
+    tokens: &[TokenWithSpan],
+    conventions: Conventions,
+    text_bytes: usize,
+    budget: &PlanBudget,
+) -> Result<Syntax> {
     let is_explanation = tokens.len() > 1 && is_any_keyword(&tokens[0].token, &["EXPLAIN"]);
-    let mut tokens = rewrite(&wrap_leading_subqueries(&tokens[usize::from(is_explanation)..]));
+    let (analysis, tokens) =
+        if is_explanation { query_syntax::explain_options(&tokens[1..])? } else { (None, tokens) };
+    let mut tokens = rewrite(conventions, &wrap_leading_subqueries(&query_syntax::rewrite(tokens)));
     let TokenWithSpan { token: first, span } = &mut tokens[0];
     let (span, is_upsert) = (*span, is_any_keyword(first, &["UPSERT"]));
-    let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE"];
+    let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL"];
     if is_upsert {
         *first = Token::make_keyword("INSERT");
+    } else if is_any_keyword(first, &["DO"]) {
+        return Err(SqlError::coded("0A000", "DO is not supported; use CREATE PROCEDURE and CALL").at(span));
     } else if *first != Token::LParen && !is_any_keyword(first, &verbs) {
         let message = "expected SELECT, INSERT, UPSERT, UPDATE, DELETE, TRUNCATE, EXPLAIN or DDL";
         return Err(SqlError::syntax(message).at(span));
     }
-    let dialect = BoundedDialect::new(budget, tokens.len(), text_bytes);
+    let alias = take_insert_alias(&mut tokens);
+    let dialect = BoundedDialect::new(conventions, budget, tokens.len(), text_bytes);
     let mut parser =
         Parser::new(&dialect).with_recursion_limit(NESTING_MAX).with_tokens_with_locations(tokens);
     let tree = interruptible(|| parser.parse_statement())?.map_err(parse_error)?;
+    let (with, mut tree) = split_write(tree);
+    if let ast::Statement::Insert(insert) = &mut tree {
+        insert.table_alias = alias;
+    }
     let next = parser.peek_token();
     if next.token != Token::EOF {
         return Err(SqlError::syntax(format!("unexpected {}", next.token)).at(next.span));
     }
-    Ok(Syntax { tree, span, is_upsert, is_explanation })
+    Ok(Syntax { tree, with, span, is_upsert, is_explanation, analysis })
+}
+
+/// Separates a write statement from its WITH clause. The parser represents both together as a query.
+fn split_write(tree: ast::Statement) -> (Option<ast::With>, ast::Statement) {
+    use ast::SetExpr::{Delete, Insert, Update};
+    let ast::Statement::Query(query) = tree else { return (None, tree) };
+    // `main_keyword` does not recognize a write after the nonstandard `WITH … FROM table`.
+    let is_standard =
+        query.with.as_ref().is_some_and(|with| with.cte_tables.iter().all(|it| it.from.is_none()));
+    match *query.body {
+        Insert(write) | Update(write) | Delete(write) if is_standard => (query.with, write),
+        _ => (None, ast::Statement::Query(query)),
+    }
+}
+
+/// Removes and returns the alias in `INSERT INTO table AS alias`, which the generic grammar lacks.
+fn take_insert_alias(tokens: &mut Vec<TokenWithSpan>) -> Option<ast::Ident> {
+    let is_insert = |pair: &[TokenWithSpan]| {
+        is_any_keyword(&pair[0].token, &["INSERT"]) && is_any_keyword(&pair[1].token, &["INTO"])
+    };
+    let start = tokens.windows(2).position(is_insert)?;
+    let at = start + if tokens.get(start + 3)?.token == Token::Period { 5 } else { 3 };
+    let [keyword, TokenWithSpan { token: Token::Word(word), span }] = tokens.get(at..at + 2)? else {
+        return None;
+    };
+    let alias = is_any_keyword(&keyword.token, &["AS"]).then(|| word.clone().into_ident(*span))?;
+    tokens.drain(at..at + 2);
+    Some(alias)
 }
 
 /// Wraps a subquery at the start of an IN list in a CASE expression. The parser would otherwise treat `IN
@@ -287,7 +368,7 @@ fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
 
 /// Rewrites `IN ?`, `IS DISTINCT FROM`, `STARTS WITH`, `VARCHAR(n BYTES)`, `NOT MIGRATING`, `TOP ?` and
 /// `VALUES ?, ?` into syntax that the parser handles.
-fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+fn rewrite(conventions: Conventions, mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let mut rewritten = Vec::with_capacity(rest.len());
     while let Some(first) = rest.first() {
         let token = |at: usize| rest.get(at).map_or(&Token::EOF, |token| &token.token);
@@ -303,6 +384,11 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
             vec![Token::make_keyword("OPERATOR"), Token::LParen, Token::make_word(name, None), Token::RParen]
         };
         let (consumed, replacement) = match token(0) {
+            _ if conventions == Conventions::PostgreSql
+                && let Some(found) = postgres::rewrite(&rewritten, rest) =>
+            {
+                found
+            }
             _ if is(0, "NOT") && is(1, "IN") && is_parameter(2) => quantified(Token::Neq, "ALL", 2),
             _ if is(0, "IN") && is_parameter(1) => quantified(Token::Eq, "ANY", 1),
             // The parser gives these too low a precedence and would include a following AND or OR in the
@@ -312,7 +398,9 @@ fn rewrite(mut rest: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
                 (4, operator("identical"))
             }
             // Tollgate does not implement VoltDB's row migration.
-            _ if is(0, "NOT") && is(1, "MIGRATING") => (2, vec![Token::make_keyword("TRUE")]),
+            _ if conventions == Conventions::VoltDb && is(0, "NOT") && is(1, "MIGRATING") => {
+                (2, vec![Token::make_keyword("TRUE")])
+            }
             _ if is(0, "VALUES") && is_parameter(1) => {
                 let row = rest[1..].iter().map(|token| token.token.clone());
                 (
@@ -356,11 +444,12 @@ fn parse_error(error: ParserError) -> SqlError {
     });
     let (text, position) = location.unwrap_or((&message, None));
     let mut characters = text.chars();
-    let message = characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect();
-    SqlError { kind: ErrorKind::Syntax, position, message }
+    let message: String =
+        characters.next().into_iter().flat_map(char::to_lowercase).chain(characters).collect();
+    SqlError { position, ..SqlError::syntax(message) }
 }
 
-fn is_any_keyword(token: &Token, words: &[&str]) -> bool {
+pub(crate) fn is_any_keyword(token: &Token, words: &[&str]) -> bool {
     let Token::Word(Word { value, quote_style: None, .. }) = token else { return false };
     words.iter().any(|word| value.eq_ignore_ascii_case(word))
 }
@@ -383,11 +472,42 @@ fn is_counted(token: &Token) -> bool {
 mod tests {
     use super::*;
 
+    fn parse_postgresql(text: &str) -> Result<usize> {
+        Ok(Script::parse_as(text, Conventions::PostgreSql, &PlanBudget::default())?.unwrap().parameters())
+    }
+
+    #[test]
+    fn postgresql_limits_allow_multi_row_inserts() {
+        let rows = vec!["(?::TIMESTAMP WITH TIME ZONE, -1, TRUE)"; WORDS_MAX].join(",");
+        assert_eq!(parse_postgresql(&format!("INSERT INTO t VALUES {rows}")), Ok(WORDS_MAX));
+        assert_eq!(parse_postgresql("SELECT $65535"), Ok(65_535));
+        for text in ["SELECT $65536".to_string(), format!("SELECT (1{})", "::int".repeat(WORDS_MAX))] {
+            assert_eq!(parse_postgresql(&text).unwrap_err().kind, ErrorKind::Limit);
+        }
+    }
+
+    #[test]
+    fn question_mark_is_an_operator_only_after_an_operand() {
+        assert_eq!(
+            parse_postgresql("SELECT ?||'a', j ? 'a', j ?| ? FROM t WHERE a=? AND ?<b LIMIT ?"),
+            Ok(5)
+        );
+    }
+
+    #[test]
+    fn operators_cannot_hide_a_statement_from_the_lexer() {
+        for text in [r"SELECT a#e'\''; DELETE FROM t --'", "SELECT 1 +### 2; DELETE FROM t --###"] {
+            let script = Script::parse_as(text, Conventions::PostgreSql, &PlanBudget::default());
+            assert!(only_reads(text) && !script.is_ok_and(|it| it.unwrap().statements.len() > 1), "{text}");
+        }
+    }
+
     #[test]
     fn only_reads_checks_every_statement() {
         assert!(only_reads(
             "SELECT 1; (SELECT 2); WITH t AS (SELECT 3) SELECT * FROM t; EXPLAIN DELETE FROM t;"
         ));
+        assert!(!only_reads("WITH a (b) AS (SELECT (1)) DELETE FROM t"));
         assert!(!only_reads("SELECT 1; DELETE FROM t") && !only_reads("CREATE TABLE t (a INTEGER)"));
     }
 }

@@ -1,13 +1,16 @@
-//! Runs write statements as one transaction while blocking other calls as briefly as possible.
+//! Runs statements as one read-write transaction while blocking other calls as briefly as possible.
 //!
 //! Full scans first run on read snapshots, outside the transaction. The transaction then rescans only the
 //! pages that have changed since, so it finds the same rows as a complete scan would. The caller supplies
 //! snapshots to `Transaction::prescan` and then the live stores to `Transaction::run`.
 
 use crate::{
-    ChangeSize, Environment, ErrorKind, PartitionScope, Partitions, SqlError, Write,
+    ChangeSize, Environment, ErrorKind, PartitionScope, Partitions, ResultSet, SqlError, Statement, Usage,
+    Write,
+    datum::bytes_of,
     error::Result,
     execute::{Context, scan::StoredRow, sort},
+    limits::RETURNED_BYTES_MAX,
     plan::{Path, Placement},
     write::{Action, Change, FoundRow},
 };
@@ -24,10 +27,21 @@ const SPARE_ROWS: usize = 1_000;
 
 /// The statements of one transaction and the rows matched for them so far.
 pub struct Transaction {
-    statements: Vec<(Write, Vec<MatchedRows>)>,
+    statements: Vec<(Statement, Vec<MatchedRows>)>,
+    /// See [`Transaction::position`].
+    position: usize,
     single_partition: Option<u16>,
     /// Snapshots from the latest prescan, in partition order.
     snapshots: Vec<ReadSnapshot>,
+}
+
+/// The result of one statement of a transaction.
+#[derive(Debug, Default)]
+pub struct Outcome {
+    /// The number of affected rows.
+    pub count: u64,
+    /// The result of a query or a RETURNING clause.
+    pub rows: Option<ResultSet>,
 }
 
 /// The rows of one partition that a statement will modify, as they were when matched.
@@ -76,10 +90,13 @@ struct Search<'s, 'c> {
 
 impl Transaction {
     /// Creates a transaction and determines the partitions that it needs.
-    pub fn new(writes: Vec<Write>, catalog: &Catalog, ring: &Ring) -> Transaction {
-        let single_partition = match writes
+    pub fn new(statements: Vec<Statement>, catalog: &Catalog, ring: &Ring) -> Transaction {
+        let single_partition = match statements
             .iter()
-            .map(|write| write.partition_scope(catalog, ring))
+            .map(|statement| match statement {
+                Statement::Query(query) => query.partition_scope(ring),
+                Statement::Write(write) => write.partition_scope(catalog, ring),
+            })
             .fold(PartitionScope::Any, PartitionScope::and)
         {
             PartitionScope::One(partition) => Some(partition),
@@ -87,11 +104,15 @@ impl Transaction {
             PartitionScope::All => None,
         };
         // Writes to entity copies would restart the transaction, but prescanned rows can be used only once.
-        let may_restart = writes.iter().any(|write| catalog.copies_of(write.table).next().is_some());
-        let is_prescanned = writes.iter().any(|write| prescannable_change(write).is_some());
+        let may_restart = statements
+            .iter()
+            .filter_map(Statement::as_write)
+            .any(|write| catalog.copies_of(write.table).next().is_some());
+        let is_prescanned = statements.iter().any(|statement| prescannable_change(statement).is_some());
         let single_partition = single_partition.filter(|_| !(may_restart && is_prescanned));
         Transaction {
-            statements: writes.into_iter().map(|write| (write, Vec::new())).collect(),
+            statements: statements.into_iter().map(|statement| (statement, Vec::new())).collect(),
+            position: 0,
             single_partition,
             snapshots: Vec::new(),
         }
@@ -102,9 +123,14 @@ impl Transaction {
         self.single_partition
     }
 
+    /// Returns the index of the statement that was started last. After an error, that is the failed one.
+    pub fn position(&self) -> usize {
+        self.position
+    }
+
     /// Returns whether any statement has a full scan that can run on read snapshots.
     pub fn needs_prescan(&self) -> bool {
-        self.statements.iter().any(|(write, _)| prescannable_change(write).is_some())
+        self.statements.iter().any(|(statement, _)| prescannable_change(statement).is_some())
     }
 
     /// Finds the rows to modify and returns the number of rows scanned. Repeated calls scan only the pages
@@ -119,8 +145,9 @@ impl Transaction {
         environment: &mut Environment<'_>,
     ) -> Result<usize> {
         let (mut rows_scanned, mut bytes) = (0, 0);
-        for (write, matched) in &mut self.statements {
-            let Some(change) = prescannable_change(write) else { continue };
+        for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
+            let Some((write, change)) = prescannable_change(statement) else { continue };
+            self.position = position;
             let mut search = Search::new(write, change, snapshots[0].catalog(), environment)?;
             search.update(
                 matched,
@@ -131,61 +158,129 @@ impl Transaction {
             // The rows of all statements stay in memory until the transaction runs.
             bytes += matched.iter().map(|found| found.bytes + size_of_val(&found.rows[..])).sum::<usize>();
             search.context.budget.hold(bytes)?;
+            bytes += matched
+                .iter()
+                .flat_map(|found| &found.rows)
+                .map(|(_, row)| bytes_of(&row.returned))
+                .sum::<usize>();
+            search.context.budget.report()?;
         }
         self.snapshots = snapshots;
         Ok(rows_scanned)
     }
 
-    /// Executes the transaction and returns the number of rows affected by each statement. If the
-    /// transaction needs a prescan, call this only once.
+    /// Executes the transaction and returns the result of each statement. If the transaction needs a
+    /// prescan, call this only once.
     ///
     /// # Errors
     ///
     /// Fails if a statement fails, or with `ErrorKind::Conflict` if too many prescanned rows have changed.
     /// The caller must then roll back the stores.
-    pub fn run(&mut self, stores: &mut [&mut Store], environment: &mut Environment<'_>) -> Result<Vec<u64>> {
-        let (mut counts, mut size) = (Vec::new(), ChangeSize::default());
-        for (write, matched) in &mut self.statements {
-            let Some(change) = prescannable_change(write) else {
-                counts.push(write.run(stores, environment, &mut size)?);
-                continue;
+    pub fn run(
+        &mut self,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+    ) -> Result<Vec<Outcome>> {
+        let (mut outcomes, mut size, mut bytes) = (Vec::new(), ChangeSize::default(), 0);
+        for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
+            self.position = position;
+            let mut rows = Vec::new();
+            let count = match (&*statement, prescannable_change(statement)) {
+                (_, Some((write, change))) => {
+                    let found =
+                        finish_search(write, change, (matched, &self.snapshots), stores, environment)?;
+                    write.apply(found, stores, &mut size, &mut rows)?
+                }
+                (Statement::Write(write), _) => {
+                    write.run_returning(stores, environment, &mut size, &mut rows)?
+                }
+                (Statement::Query(query), _) => {
+                    rows = query.execute(Partitions::Stores(stores), environment, usize::MAX)?.rows;
+                    0
+                }
             };
-            let was_flushed = |(store, before): (&&mut Store, &ReadSnapshot)| {
-                store.has_disk_rows(write.table)
-                    && !store.reader(write.table).is_same_generation(before.reader(write.table))
-            };
-            if stores.iter().zip(&self.snapshots).any(was_flushed) {
-                let message = "rows moved to disk during the table scan; retry the statement";
-                return Err(SqlError::new(ErrorKind::Conflict, message));
+            stores.iter_mut().for_each(|store| store.release_pins());
+            bytes += rows.iter().map(|row| bytes_of(row)).sum::<usize>();
+            if bytes > RETURNED_BYTES_MAX {
+                let message = format!(
+                    "a transaction that writes cannot return more than {} MiB; return fewer rows or columns",
+                    RETURNED_BYTES_MAX >> 20
+                );
+                return Err(SqlError::new(ErrorKind::Limit, message));
             }
-            let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
-            search.update(matched, stores.iter().map(|store| store.reader(write.table)), &self.snapshots)?;
-            let (limit, is_truncated) =
-                (search.limit.unwrap_or(usize::MAX), matched.iter().any(|matched| matched.is_truncated));
-            let mut rows: Vec<FoundRow> =
-                matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
-            if is_truncated && rows.len() < limit {
-                return Err(SqlError::new(
-                    ErrorKind::Conflict,
-                    "too many matching rows were modified concurrently; retry the statement",
-                ));
+            // A short statement does not report its usage, but there can be many of them.
+            if position % 64 == 63 {
+                (environment.watch)(Usage { rows: 0, bytes })?;
             }
-            change.keep_first(&mut rows, limit);
-            counts.push(write.apply(rows, stores, &mut size)?);
+            let rows = statement.columns().map(|columns| ResultSet { columns: columns.to_vec(), rows });
+            outcomes.push(Outcome { count, rows });
         }
-        Ok(counts)
+        Ok(outcomes)
     }
+}
+
+impl Statement {
+    /// Returns the statement if it is a write.
+    pub fn as_write(&self) -> Option<&Write> {
+        if let Statement::Write(write) = self { Some(write) } else { None }
+    }
+
+    /// Returns the result columns of a query or a RETURNING clause.
+    pub fn columns(&self) -> Option<&[crate::Column]> {
+        match self {
+            Statement::Query(query) => Some(query.columns()),
+            Statement::Write(write) => write.columns(),
+        }
+    }
+}
+
+/// Brings the rows that were matched in `snapshots` up to date, and returns those to modify.
+fn finish_search(
+    write: &Write,
+    change: &Change,
+    (matched, snapshots): (&mut Vec<MatchedRows>, &[ReadSnapshot]),
+    stores: &[&mut Store],
+    environment: &mut Environment<'_>,
+) -> Result<Vec<FoundRow>> {
+    let was_flushed = |(store, before): (&&mut Store, &ReadSnapshot)| {
+        store.has_disk_rows(write.table)
+            && !store.reader(write.table).is_same_generation(before.reader(write.table))
+    };
+    if stores.iter().zip(snapshots).any(was_flushed) {
+        let message = "rows moved to disk during the table scan; retry the statement";
+        return Err(SqlError::new(ErrorKind::Conflict, message));
+    }
+    let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
+    search.update(matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
+    let (limit, is_truncated) =
+        (search.limit.unwrap_or(usize::MAX), matched.iter().any(|matched| matched.is_truncated));
+    let mut rows: Vec<FoundRow> =
+        matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
+    if is_truncated && rows.len() < limit {
+        return Err(SqlError::new(
+            ErrorKind::Conflict,
+            "too many matching rows were modified concurrently; retry the statement",
+        ));
+    }
+    change.keep_first(&mut rows, limit);
+    search.context.budget.report()?;
+    Ok(rows)
 }
 
 /// Returns the statement's `Change` if it is a full scan that evaluates each row independently.
 ///
 /// A statement with a subquery that reads a table cannot be prescanned, because its matches depend on other
 /// rows. A statement on a view cannot be prescanned either, because views have no pages to check for changes.
-fn prescannable_change(write: &Write) -> Option<&Change> {
+fn prescannable_change(statement: &Statement) -> Option<(&Write, &Change)> {
+    let write = statement.as_write()?;
     let Action::Change(change) = &write.action else { return None };
     let mut scans = 0;
     write.visit_scans(&mut |_| scans += 1);
-    (change.scan.access.path == Path::FullScan && scans == 1 && !change.targets_view).then_some(change)
+    (change.scan.access.path == Path::FullScan
+        && scans == 1
+        && !change.targets_view
+        && change.joined.is_none())
+    .then_some((write, change))
 }
 
 impl<'s, 'c> Search<'s, 'c> {
@@ -250,6 +345,7 @@ impl<'s, 'c> Search<'s, 'c> {
             if self.change.scan.passes(row, &mut self.context)? {
                 let row = self.change.prepare_row(
                     StoredRow { partition, row, id: None },
+                    self.write.returning.as_deref(),
                     self.table,
                     &mut self.context,
                 )?;

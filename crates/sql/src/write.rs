@@ -3,8 +3,13 @@
 //! A statement collects all affected rows before it modifies any, so it never sees its own writes. The caller
 //! is responsible for rolling back after an error.
 
+mod bulk;
+mod insert;
+
+pub(crate) use insert::{Arbiter, Insert, OnConflict};
+
 use crate::{
-    Constraint, Datum, Environment, ErrorKind, PartitionScope, Partitions, SqlError, Usage,
+    Column, Constraint, Datum, Environment, ErrorKind, PartitionScope, Partitions, SqlError,
     error::Result,
     execute::{Context, Flow, Frame, scan::StoredRow, sort},
     expression::Expr,
@@ -12,7 +17,10 @@ use crate::{
     plan::{Load, Node, Path, Placement, Scan, SortKey, visit_scans, visit_scans_in},
 };
 use smallvec::SmallVec;
-use std::{collections::BTreeSet, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     record::{RowError, decode_row, encode_row},
@@ -32,6 +40,7 @@ pub struct Write {
     pub(crate) table: TableId,
     pub(crate) verb: Verb,
     pub(crate) action: Action,
+    pub(crate) returning: Option<Box<Returning>>,
     pub(crate) frame: Frame,
 }
 
@@ -55,20 +64,40 @@ impl fmt::Display for Verb {
 pub(crate) enum Action {
     Insert(Insert),
     Change(Box<Change>),
+    Bulk(bulk::BulkRows),
 }
 
+/// A RETURNING clause.
 #[derive(Debug)]
-pub(crate) struct Insert {
-    pub(crate) source: Node,
-    /// One expression per non-hidden column, evaluated for each source row.
-    pub(crate) cells: Vec<Expr>,
-    /// Columns that an UPSERT omits. An existing row keeps its values for them.
-    pub(crate) preserved: Vec<usize>,
+pub(crate) struct Returning {
+    /// Loads an inserted, updated or deleted row into slots. The scan itself is not run.
+    pub(crate) row: Scan,
+    pub(crate) columns: Vec<Column>,
+    pub(crate) values: Vec<Expr>,
+}
+
+impl Returning {
+    fn evaluate(&self, row: RowRef<'_>, context: &mut Context<'_>) -> Result<Vec<Datum>> {
+        let mut values = Vec::with_capacity(self.values.len());
+        self.row.passes(row, context)?;
+        context.compute(&self.values, &mut values)?;
+        context.budget.hold(size_of_val(&values) + crate::budget::held_bytes(&values))?;
+        Ok(values)
+    }
+}
+
+/// The other tables of UPDATE … FROM or DELETE … USING.
+#[derive(Debug)]
+pub(crate) struct Joined {
+    pub(crate) node: Node,
+    /// Whether each of these rows looks up target rows by key. Otherwise, `node` runs for each target row.
+    pub(crate) is_outer: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) scan: Scan,
+    pub(crate) joined: Option<Joined>,
     /// Column indexes and their new values. Empty for DELETE and TRUNCATE.
     pub(crate) assignments: Vec<(usize, Expr)>,
     pub(crate) order: Vec<SortKey>,
@@ -87,15 +116,20 @@ pub(crate) struct FoundRow {
     /// Values of the ORDER BY keys.
     order: Vec<Datum>,
     pub(crate) change: RowChange,
+    /// Values of the RETURNING clause.
+    pub(crate) returned: Vec<Datum>,
 }
 
 impl FoundRow {
     pub(crate) fn bytes(&self) -> usize {
-        let row_bytes = |row: &RowBuf| row.fixed.len() + row.tail.len();
         // Short sort keys are not counted, so that ORDER BY does not lower the effective row limit.
         let key = crate::datum::bytes_of(&self.order).saturating_sub(Datum::SMALL_BYTES_MAX);
-        row_bytes(&self.change.old) + self.change.new.as_ref().map_or(0, row_bytes) + key
+        change_bytes(&self.change) + key
     }
+}
+
+fn change_bytes(change: &RowChange) -> usize {
+    change.new.iter().chain([&change.old]).map(|row| row.fixed.len() + row.tail.len()).sum()
 }
 
 /// The number of rows and bytes that a transaction has modified so far.
@@ -118,21 +152,41 @@ impl Write {
         self.verb
     }
 
+    /// Returns the columns of the RETURNING clause, if there is one.
+    pub fn columns(&self) -> Option<&[Column]> {
+        self.returning.as_ref().map(|returning| &returning.columns[..])
+    }
+
+    /// Returns whether the statement is an UPSERT or has ON CONFLICT DO UPDATE.
+    pub fn is_upsert(&self) -> bool {
+        self.verb == Verb::Upsert || self.on_conflict().is_some_and(|clause| !clause.assignments.is_empty())
+    }
+
+    fn on_conflict(&self) -> Option<&OnConflict> {
+        if let Action::Insert(insert) = &self.action { insert.on_conflict.as_deref() } else { None }
+    }
+
     /// Visits every scan in the statement, including those in subqueries.
     pub(crate) fn visit_scans<'w>(&'w self, visit: &mut dyn FnMut(&'w Scan)) {
         match &self.action {
             Action::Insert(insert) => visit_scans(&insert.source, visit),
             Action::Change(change) => {
                 visit(&change.scan);
+                change.joined.iter().for_each(|joined| visit_scans(&joined.node, visit));
                 change.expressions().for_each(|expr| visit_scans_in(expr, visit));
             }
+            Action::Bulk(_) => {}
         }
+        let returned = self.returning.iter().flat_map(|returning| &returning.values);
+        let on_conflict = self.on_conflict().into_iter().flat_map(OnConflict::expressions);
+        returned.chain(on_conflict).for_each(|expr| visit_scans_in(expr, visit));
     }
 
-    /// Returns the tables, streams and materialized views that the statement reads. For UPDATE and DELETE,
-    /// this includes the target table.
+    /// Returns the tables, streams and materialized views whose existing rows the statement reads. For
+    /// UPDATE, DELETE and ON CONFLICT DO UPDATE, this includes the target table.
     pub fn tables(&self) -> BTreeSet<TableId> {
-        let mut tables = BTreeSet::new();
+        let mut tables =
+            BTreeSet::from_iter(self.on_conflict().filter(|_| self.is_upsert()).map(|_| self.table));
         self.visit_scans(&mut |scan| _ = tables.insert(scan.table));
         tables
     }
@@ -141,6 +195,7 @@ impl Write {
     pub fn partition_scope(&self, catalog: &Catalog, ring: &Ring) -> PartitionScope {
         let mut partition_scope = match (&self.action, catalog.table(self.table).partition_column) {
             _ if catalog.is_replicated(self.table) => PartitionScope::All,
+            (Action::Bulk(_), _) => PartitionScope::All,
             (Action::Insert(insert), Some(column)) => insert.partition_scope(column, ring),
             _ => PartitionScope::Any,
         };
@@ -166,75 +221,32 @@ impl Write {
         environment: &mut Environment<'_>,
         size: &mut ChangeSize,
     ) -> Result<u64> {
+        self.run_returning(stores, environment, size, &mut Vec::new())
+    }
+
+    /// Like [`Write::run`], but also appends the rows of the RETURNING clause to `returned`.
+    #[inline]
+    pub fn run_returning(
+        &self,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+        size: &mut ChangeSize,
+        returned: &mut Vec<Vec<Datum>>,
+    ) -> Result<u64> {
         match &self.action {
-            Action::Insert(insert) => self.insert(insert, stores, environment, size),
+            Action::Insert(insert) => self.insert(insert, stores, environment, size, returned),
+            Action::Bulk(rows) => rows.store(self.table, stores, environment),
             Action::Change(change) => {
                 if change.is_in_place
                     && let [store] = stores
-                    && let Some(rows) = self.update_in_place(change, store, environment, size)?
+                    && let Some(rows) = self.update_in_place(change, store, environment, size, returned)?
                 {
                     return Ok(rows);
                 }
                 let rows = self.find(change, stores, environment)?;
-                self.apply(rows, stores, size)
+                self.apply(rows, stores, size, returned)
             }
         }
-    }
-
-    fn insert(
-        &self,
-        insert: &Insert,
-        stores: &mut [&mut Store],
-        environment: &mut Environment<'_>,
-        size: &mut ChangeSize,
-    ) -> Result<u64> {
-        let (ring, now_us) = (environment.ring.filter(|_| stores.len() > 1), environment.now_us);
-        let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
-        let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
-        let copies = if is_replicated { stores.len() } else { 1 };
-        let (mut row_partitions, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
-        insert.source.run(
-            &mut Context::new(self.frame, Partitions::Stores(stores), environment),
-            &mut |context| {
-                let (start, mut bytes) = (values.len(), table.layout.fixed_width);
-                for cell in &insert.cells {
-                    let datum = cell.value(context)?;
-                    bytes += datum.bytes() - size_of::<Datum>();
-                    self.check(ChangeSize { rows: 1, bytes }, table)?;
-                    values.push(datum.to_value());
-                }
-                let held = size_of_val(&values[start..]) + bytes - table.layout.fixed_width;
-                buffered += held;
-                context.budget.hold(held)?;
-                row_partitions.push(match (table.partition_column, ring) {
-                    (Some(column), Some(ring)) => {
-                        partition_of_row(&values[start + column], table, column, ring)?
-                    }
-                    _ => 0,
-                });
-                (size.rows, size.bytes) = (size.rows + 1, size.bytes + bytes * copies);
-                self.check(*size, table).map(|()| Flow::Continue)
-            },
-        )?;
-        for (number, (row, partition)) in values.chunks(insert.cells.len()).zip(&row_partitions).enumerate() {
-            // Views and indexes can make a row expensive to store.
-            if number % 256 == 255 {
-                (environment.watch)(Usage { rows: 0, bytes: buffered })?;
-            }
-            for store in &mut stores[*partition..][..copies] {
-                let written = match self.verb {
-                    Verb::Upsert => dynamic::upsert(store, self.table, row, &insert.preserved, now_us),
-                    _ => dynamic::insert(store, self.table, row, now_us),
-                };
-                written.map_err(|error| match storage_error(error, store.catalog()) {
-                    error if row_partitions.len() > 1 => {
-                        SqlError { message: format!("row {}: {}", number + 1, error.message), ..error }
-                    }
-                    error => error,
-                })?;
-            }
-        }
-        Ok(row_partitions.len() as u64)
     }
 
     /// Updates one row without copying its strings. This is the fast path for typical stored procedures.
@@ -246,6 +258,7 @@ impl Write {
         store: &mut Store,
         environment: &mut Environment<'_>,
         size: &mut ChangeSize,
+        returned: &mut Vec<Vec<Datum>>,
     ) -> Result<Option<u64>> {
         let (mut fixed, mut found, mut all_fit) = (SmallVec::<[u8; 128]>::new(), None, true);
         let stores = [store];
@@ -257,9 +270,12 @@ impl Write {
                 for (column, value) in &change.assignments {
                     all_fit &= put_number(&value.value(context)?, &change.scan.columns[*column], &mut fixed);
                 }
+                if all_fit && let Some(returning) = &self.returning {
+                    returned.push(returning.evaluate(RowRef { fixed: &fixed, ..stored.row }, context)?);
+                }
                 found =
                     Some((stored.id.expect("a primary key lookup yields a row ID"), stored.row.tail.len()));
-                Ok(Flow::Stop)
+                context.budget.finish().map(|()| Flow::Stop)
             },
         )?;
         let ([store], Some((id, tail_bytes)), true) = (stores, found, all_fit) else {
@@ -285,11 +301,11 @@ impl Write {
         let context = &mut Context::new(self.frame, Partitions::Stores(stores), environment);
         let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
         let (mut rows, mut bytes) = (Vec::new(), 0);
-        change.scan.visit(context, |context, stored| {
+        change.visit(context, |context, stored| {
             if change.order.is_empty() && rows.len() >= limit {
                 return Ok(Flow::Stop);
             }
-            let row = change.prepare_row(stored.expect("a table scan yields stored rows"), table, context)?;
+            let row = change.prepare_row(stored, self.returning.as_deref(), table, context)?;
             bytes += row.bytes();
             rows.push(row);
             if rows.len() > limit.saturating_add(SURPLUS_ROWS) {
@@ -299,15 +315,16 @@ impl Write {
             self.check(ChangeSize { rows: rows.len().min(limit), bytes }, table).map(|()| Flow::Continue)
         })?;
         change.keep_first(&mut rows, limit);
-        Ok(rows)
+        context.budget.finish().map(|()| rows)
     }
 
     /// Applies the changes in `rows`, which must reflect the current contents of `stores`.
     pub(crate) fn apply(
         &self,
-        rows: Vec<FoundRow>,
+        mut rows: Vec<FoundRow>,
         stores: &mut [&mut Store],
         size: &mut ChangeSize,
+        returned: &mut Vec<Vec<Datum>>,
     ) -> Result<u64> {
         let Action::Change(change) = &self.action else { unreachable!("`apply` is never called for INSERT") };
         let is_replicated = matches!(change.scan.placement, Placement::Replicated);
@@ -316,6 +333,9 @@ impl Write {
         size.bytes +=
             rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
         self.check(*size, table)?;
+        if self.returning.is_some() {
+            returned.extend(rows.iter_mut().map(|row| std::mem::take(&mut row.returned)));
+        }
         let is_key_column = |column: &usize| table.primary_key.iter().any(|key| key.columns.contains(column));
         // A single row whose primary key is unchanged can be updated directly by row ID.
         if let [FoundRow { partition, id: Some(id), change: RowChange { old, new: Some(new) }, .. }] =
@@ -370,20 +390,6 @@ impl Write {
     }
 }
 
-impl Insert {
-    /// Returns the target partitions, to the extent that literals determine them. `column` is the
-    /// partitioning column.
-    fn partition_scope(&self, column: usize, ring: &Ring) -> PartitionScope {
-        let (Node::Values { rows, slots }, Expr::Slot(slot)) = (&self.source, &self.cells[column]) else {
-            return PartitionScope::of_key(&self.cells[column], ring);
-        };
-        let Some(position) = slots.iter().position(|other| other == slot) else { return PartitionScope::All };
-        rows.iter()
-            .map(|row| PartitionScope::of_key(&row[position], ring))
-            .fold(PartitionScope::Any, PartitionScope::and)
-    }
-}
-
 impl Change {
     /// Returns whether the statement can update in place. It must find one row by primary key and assign only
     /// integer or timestamp columns outside the primary key and the partitioning column.
@@ -406,10 +412,48 @@ impl Change {
         own.chain([&self.limit]).chain(self.scan.expressions())
     }
 
+    /// Calls `visit` once for each target row. If it joins with several rows, the first is in the slots.
+    #[inline]
+    fn visit(
+        &self,
+        context: &mut Context<'_>,
+        mut visit: impl FnMut(&mut Context<'_>, StoredRow<'_>) -> Result<Flow>,
+    ) -> Result<Flow> {
+        const STORED: &str = "a table scan yields stored rows";
+        let Some(Joined { node, is_outer: true }) = &self.joined else {
+            return self.scan.visit(context, |context, stored| {
+                let (stored, mut flow) = (stored.expect(STORED), Flow::Continue);
+                let Some(joined) = &self.joined else { return visit(context, stored) };
+                joined.node.run(context, &mut |context| {
+                    flow = visit(context, stored)?;
+                    Ok(Flow::Stop)
+                })?;
+                Ok(flow)
+            });
+        };
+        // A table without a primary key can have equal rows. They all match the same outer row first.
+        let (mut first_matches, mut outer_row) = (BTreeMap::new(), 0_u64);
+        node.run(context, &mut |context| {
+            outer_row += 1;
+            self.scan.visit(context, |context, stored| {
+                let stored = stored.expect(STORED);
+                let image = [stored.row.fixed, stored.row.tail].concat();
+                let bytes = size_of_val(&image) + image.len();
+                context.budget.hold(bytes)?;
+                if *first_matches.entry(image).or_insert(outer_row) == outer_row {
+                    return visit(context, stored);
+                }
+                context.budget.release(bytes);
+                Ok(Flow::Continue)
+            })
+        })
+    }
+
     /// Computes the change for the row that is currently loaded in the slots.
     pub(crate) fn prepare_row(
         &self,
         stored: StoredRow<'_>,
+        returning: Option<&Returning>,
         table: &TableDef,
         context: &mut Context<'_>,
     ) -> Result<FoundRow> {
@@ -418,46 +462,18 @@ impl Change {
             .spend((stored.row.fixed.len() + stored.row.tail.len()) / crate::budget::BYTES_PER_STEP)?;
         let mut order = Vec::new();
         context.compute(self.order.iter().map(|key| &key.expr), &mut order)?;
-        let new =
-            (!self.assignments.is_empty()).then(|| self.updated(stored.row, table, context)).transpose()?;
+        let new = (!self.assignments.is_empty())
+            .then(|| updated_row(&self.assignments, &self.scan, stored.row, table, context))
+            .transpose()?;
+        let row = new.as_ref().map_or(stored.row, RowBuf::as_ref);
+        let returned = returning.map(|it| it.evaluate(row, context)).transpose()?.unwrap_or_default();
         Ok(FoundRow {
+            returned,
             partition: stored.partition,
             id: stored.id,
             order,
             change: RowChange { old: stored.row.to_buf(), new },
         })
-    }
-
-    /// Returns the updated row. Integers and timestamps are patched into a copy, while other types require
-    /// re-encoding the row.
-    fn updated(&self, old: RowRef<'_>, table: &TableDef, context: &mut Context<'_>) -> Result<RowBuf> {
-        let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
-        for (column, value) in &self.assignments {
-            let datum = value.value(context)?;
-            if !put_number(&datum, &self.scan.columns[*column], &mut new.fixed) {
-                context.budget.hold(datum.bytes())?;
-                copied += datum.bytes();
-                others.push((*column, datum.to_value()));
-            }
-        }
-        if !others.is_empty() {
-            let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
-            others.into_iter().for_each(|(column, value)| values[column] = value);
-            let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
-            encoded.map_err(|error| row_error(&error))?;
-        }
-        context.budget.release(copied);
-        let assigned = self.assignments.iter().map(|(column, _)| *column);
-        for column in assigned.filter(|column| table.partition_column == Some(*column)) {
-            if self.scan.columns[column].read(old) != self.scan.columns[column].read(new.as_ref()) {
-                let message = format!(
-                    "cannot update partitioning column {}.{}; delete the row and insert a new one",
-                    table.name, table.columns[column].name
-                );
-                return Err(SqlError::new(ErrorKind::Unsupported, message));
-            }
-        }
-        Ok(new)
     }
 
     /// Retains the first `count` rows in ORDER BY order.
@@ -469,13 +485,53 @@ impl Change {
     }
 }
 
+/// Returns the updated row. Integers and timestamps are patched into a copy, while other types require
+/// re-encoding the row.
+fn updated_row(
+    assignments: &[(usize, Expr)],
+    scan: &Scan,
+    old: RowRef<'_>,
+    table: &TableDef,
+    context: &mut Context<'_>,
+) -> Result<RowBuf> {
+    let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
+    for (column, value) in assignments {
+        let datum = value.value(context)?;
+        if !put_number(&datum, &scan.columns[*column], &mut new.fixed) {
+            context.budget.hold(datum.bytes())?;
+            copied += datum.bytes();
+            others.push((*column, datum.to_value()));
+        }
+    }
+    if !others.is_empty() {
+        let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
+        others.into_iter().for_each(|(column, value)| values[column] = value);
+        let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
+        encoded.map_err(|error| row_error(&error))?;
+    }
+    context.budget.release(copied);
+    let assigned = assignments.iter().map(|(column, _)| *column);
+    for column in assigned.filter(|column| table.partition_column == Some(*column)) {
+        if scan.columns[column].read(old) != scan.columns[column].read(new.as_ref()) {
+            let message = format!(
+                "cannot update partitioning column {}.{}; delete the row and insert a new one",
+                table.name, table.columns[column].name
+            );
+            return Err(SqlError::new(ErrorKind::Unsupported, message));
+        }
+    }
+    Ok(new)
+}
+
 /// Writes an integer or timestamp into the fixed part of a row. Returns `false` if `datum` has another type
 /// or is out of range.
 #[inline]
 fn put_number(datum: &Datum, column: &Load, fixed: &mut [u8]) -> bool {
     let (number, column_type) = match (datum, column.column_type) {
         (Datum::Integer(number), column_type) if column_type.is_integer() => (*number, column_type),
-        (Datum::Timestamp(micros), Type::Timestamp) => (*micros, Type::Timestamp),
+        (Datum::Timestamp(micros), Type::Timestamp) if column.refinement.is_none() => {
+            (*micros, Type::Timestamp)
+        }
         _ => return false,
     };
     let (row::Slot::Fixed { offset }, Some(width), true) =
@@ -500,13 +556,15 @@ fn partition_of_row(key: &Value, table: &TableDef, column: usize, ring: &Ring) -
         .ok_or_else(|| violation(Constraint::NotNull, " must not be NULL".to_string()))
 }
 
+/// Converts the error of a failed write.
 #[cold]
-fn storage_error(error: DynamicError, catalog: &Catalog) -> SqlError {
+pub fn storage_error(error: DynamicError, catalog: &Catalog) -> SqlError {
     match error {
         DynamicError::Write(error) => {
             let is_duplicate = matches!(error, WriteError::Duplicate { .. });
             let constraint = if is_duplicate { Constraint::Unique } else { Constraint::Other };
             SqlError::new(ErrorKind::Constraint(constraint), error.message(catalog))
+                .with_state(crate::constraints::sqlstate(error))
         }
         DynamicError::Row(error) => row_error(&error),
         other => SqlError::value(other.to_string()),

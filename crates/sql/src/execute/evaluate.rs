@@ -8,6 +8,7 @@ use crate::{
     datum::bytes_of,
     error::Result,
     expression::{Expr, Subquery, SubqueryUse},
+    postgres::integer_arithmetic,
 };
 use smallvec::SmallVec;
 use tollgate_schema::catalog::CompareOp;
@@ -26,8 +27,15 @@ pub(crate) fn constant(expr: &Expr, budget: &PlanBudget) -> Result<Option<Datum>
         steps += usage.rows * STEPS_PER_ROW;
         if steps > FOLDING_STEPS_MAX { Err(SqlError::value("too expensive to fold")) } else { Ok(()) }
     };
-    let mut environment =
-        Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: FOLDING_BYTES_MAX, watch };
+    let mut environment = Environment {
+        parameters: &[],
+        now_us: 0,
+        random: Default::default(),
+        clock: None,
+        ring: None,
+        memory_bytes: FOLDING_BYTES_MAX,
+        watch,
+    };
     let value = {
         let context = &mut Context::new(Frame::default(), Partitions::Snapshots(&[]), &mut environment);
         expr.value(context).and_then(|value| context.budget.report().map(|()| value)).ok()
@@ -56,7 +64,7 @@ impl Expr {
 
     /// Borrows the value of a slot or literal. Returns `None` for expressions that need evaluation.
     #[inline]
-    pub(super) fn as_datum<'a>(&'a self, context: &'a Context<'_>) -> Option<&'a Datum> {
+    pub(crate) fn as_datum<'a>(&'a self, context: &'a Context<'_>) -> Option<&'a Datum> {
         match self {
             Expr::Slot(slot) => Some(&context.slots[*slot]),
             Expr::Literal(datum) => Some(datum),
@@ -69,6 +77,9 @@ impl Expr {
             Expr::Now => Ok(Datum::Timestamp(context.now_us)),
             Expr::Arithmetic(op, sides) => {
                 with_operands(sides, context, |left, right| arithmetic(*op, left, right))?
+            }
+            Expr::Integer(op, result, sides) => {
+                with_operands(sides, context, |left, right| integer_arithmetic(*op, *result, left, right))?
             }
             Expr::Cast(operand, to) => {
                 let value = operand.value(context)?;
@@ -92,6 +103,7 @@ impl Expr {
                 all.iter().map(|expr| expr.value(context)).collect::<Result<_>>().map(Datum::Array)
             }
             Expr::Call(function, arguments) => call(function, arguments, context),
+            Expr::Volatile(function, cache, operands) => function.evaluate(*cache, operands, context),
             Expr::Subquery(usage, subquery) => subquery.evaluate(*usage, context),
             Expr::Slot(_) | Expr::Literal(_) => self.value(context),
             _ => self.truth(context).map(Datum::from),
@@ -211,14 +223,21 @@ fn in_list_result(value: &Datum, is_found: bool, has_null: bool) -> Option<bool>
 
 fn call(function: &Function, arguments: &[Expr], context: &mut Context<'_>) -> Result<Datum> {
     let mut values = SmallVec::<[Datum; 4]>::new();
-    for argument in arguments {
-        values.push(argument.value(context)?);
-    }
+    // Casts of a column or variable are frequent, and can borrow their argument.
+    let values = if let [Expr::Slot(slot)] = arguments {
+        context.budget.spend(context.slots[*slot].steps())?;
+        std::slice::from_ref(&context.slots[*slot])
+    } else {
+        for argument in arguments {
+            values.push(argument.value(context)?);
+        }
+        &values[..]
+    };
     if !function.takes_nulls && values.iter().any(Datum::is_null) {
         return Ok(Datum::Null);
     }
-    context.budget.spend(bytes_of(&values) / FUNCTION_BYTES_PER_STEP)?;
-    let value = (function.code)(&values, &mut context.budget)?;
+    context.budget.spend(bytes_of(values) / FUNCTION_BYTES_PER_STEP)?;
+    let value = (function.code)(values, &mut context.budget)?;
     context.budget.spend(value.bytes() / FUNCTION_BYTES_PER_STEP)?;
     Ok(value)
 }
@@ -230,7 +249,8 @@ impl Subquery {
             return Ok(false);
         };
         context.budget.spend(steps_of(outer))?;
-        Ok(self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot] == *datum))
+        Ok(!self.is_volatile
+            && self.outer.iter().zip(outer).all(|(slot, datum)| context.slots[*slot].is_identical(datum)))
     }
 
     /// Runs the subquery and passes each row's value to `consume`, which returns the bytes it retained and
@@ -255,7 +275,8 @@ impl Subquery {
         let mut values = SmallVec::<[Datum; 1]>::new();
         let (outer, mut reservation) = self.visit(context, &mut |datum| {
             if usage == SubqueryUse::Value && !values.is_empty() {
-                return Err(SqlError::value(
+                return Err(SqlError::coded(
+                    "21000",
                     "more than one row returned by a subquery used as an expression",
                 ));
             }

@@ -3,25 +3,32 @@
 //! Each node writes a row to its slots and calls its sink, so only nodes that sort, group or hash have to
 //! copy rows. Timeouts are enforced by the caller's progress callback.
 
+mod accumulator;
 mod aggregate;
 mod columns;
 mod disk;
 mod evaluate;
 mod masked;
 mod partitions;
+mod percentile;
+mod profile;
 mod row_set;
 pub(crate) mod scan;
 mod sets;
+mod sliding;
 pub(crate) mod sort;
 mod summary;
 mod system_view;
+mod volatile;
 mod window;
 
 pub(crate) use evaluate::constant;
 pub use partitions::{Partitions, SnapshotSource};
+pub(crate) use profile::Profile;
+pub use volatile::Clock;
 
 use crate::{
-    Datum, Usage,
+    Datum, Random, Usage,
     budget::{Budget, STEPS_PER_ROW},
     error::Result,
     expression::{Expr, Slot},
@@ -37,6 +44,10 @@ pub struct Environment<'a> {
     pub parameters: &'a [Datum],
     /// The value of NOW, in microseconds since the Unix epoch.
     pub now_us: i64,
+    /// The source of random values. It advances, so the statements of a transaction can share it.
+    pub random: Random,
+    /// The clock for EXPLAIN ANALYZE, `CLOCK_TIMESTAMP` and `PG_SLEEP`.
+    pub clock: Option<&'a Clock>,
     /// Maps keys to partitions. Needed if the statement reads more than one partition.
     pub ring: Option<&'a Ring>,
     /// Approximate limit on the total size of computed values, working memory and the buffered result.
@@ -84,6 +95,10 @@ pub(crate) struct Context<'a> {
     partition_cursor: partitions::PartitionCursor,
     ring: Option<&'a Ring>,
     now_us: i64,
+    random: &'a mut Random,
+    pub(crate) clock: Option<&'a Clock>,
+    /// Set only for EXPLAIN ANALYZE.
+    pub(crate) profile: Option<Box<Profile>>,
     pub(crate) budget: Budget<'a>,
     /// Total iterations of all recursive queries so far.
     rounds: i64,
@@ -127,6 +142,9 @@ impl<'a> Context<'a> {
             partition_cursor: partitions::PartitionCursor::default(),
             ring: environment.ring,
             now_us: environment.now_us,
+            random: &mut environment.random,
+            clock: environment.clock,
+            profile: None,
             budget: Budget::new(environment.memory_bytes, environment.watch),
             rounds: 0,
         }
@@ -194,7 +212,10 @@ impl Node {
     /// Pushes this node's rows to `sink`. Returns `Flow::Stop` only if `sink` returned `Flow::Stop`.
     pub(crate) fn run(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
         context.budget.spend(1)?;
-        stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || self.run_operator(context, sink))
+        stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || match context.profile {
+            None => self.run_operator(context, sink),
+            Some(_) => profile::run(self, context, sink),
+        })
     }
 
     fn run_operator(&self, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
@@ -204,10 +225,7 @@ impl Node {
             Node::Function { function, arguments, slots } => {
                 let mut values = Vec::new();
                 context.compute(arguments, &mut values)?;
-                if values.iter().any(Datum::is_null) {
-                    return Ok(Flow::Continue);
-                }
-                let rows = (function.code)(&values)?.zip(1..).map(|(mut row, number)| {
+                let rows = function.rows(&values, &mut context.budget)?.zip(1..).map(|(mut row, number)| {
                     row.push(Datum::Integer(number));
                     row
                 });
@@ -224,7 +242,7 @@ impl Node {
                 }
                 sink(context)
             }),
-            Node::Join { kind: JoinKind::Inner, left, right, .. } => {
+            Node::Join { kind: JoinKind::Inner | JoinKind::Dependent, left, right, .. } => {
                 left.run(context, &mut |context| right.run(context, sink))
             }
             Node::Join { kind, left, right, nulled, .. } => {
@@ -234,11 +252,19 @@ impl Node {
                 sets::HashTable::get_or_build(input, keys, carried, *cache, context)?
                     .look_up(probes, carried, context, sink)
             }
+            Node::Materialize { input, slots, cache } => {
+                sets::HashTable::get_or_build(input, &[], slots, *cache, context)?.look_up(
+                    &[],
+                    slots,
+                    context,
+                    sink,
+                )
+            }
             Node::Partitionwise { input, caches } => {
                 partitions::run_partitionwise(input, caches, context, sink)
             }
-            Node::Group { input, keys, aggregates } => {
-                aggregate::group(input, keys, aggregates, context, sink)
+            Node::Group { input, keys, sets, aggregates } => {
+                aggregate::group(input, keys, sets, aggregates, context, sink)
             }
             Node::Window { input, window, carried } => window.run(input, carried, context, sink),
             Node::Distinct { input, keys } => sets::distinct(input, keys, context, sink),

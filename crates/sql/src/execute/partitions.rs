@@ -112,7 +112,7 @@ impl Context<'_> {
         // Plans with an outer join therefore do not use slices.
         let mut has_outer_join = false;
         input.visit(&mut |node| {
-            has_outer_join |= matches!(node, Node::Join { kind, .. } if *kind != JoinKind::Inner);
+            has_outer_join |= matches!(node, Node::Join { kind: JoinKind::Left | JoinKind::Anti, .. });
         });
         let first_slice =
             |table: &TableId| Some((*table, snapshot.first_slice(*table, source.slice_rows())?));

@@ -18,10 +18,11 @@ use std::ops::{Bound, Range};
 use tollgate_schema::{
     catalog::{Aggregate, TableKind, TableOrganization},
     mask::Mask,
+    refinement::Refinement,
     ring::Ring,
     row::{self, RowRef},
     types::Type,
-    value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT},
+    value::{ArithmeticOp, Decimal, NULL_DECIMAL, NULL_FLOAT, decimal::DECIMAL_SCALE},
 };
 use tollgate_storage::{
     RowCow, RowId, SliceCursor, Store, key,
@@ -93,7 +94,8 @@ impl Load {
     fn read_non_integer(&self, row: RowRef<'_>) -> Datum {
         match (self.location, self.column_type) {
             (row::Slot::Tail { ordinal }, _) => {
-                tail_datum(row.tail_value(ordinal as usize), self.column_type)
+                let datum = tail_datum(row.tail_value(ordinal as usize), self.column_type);
+                if matches!(self.refinement, Some(Refinement::Jsonb)) { jsonb_datum(&datum) } else { datum }
             }
             (row::Slot::Fixed { offset }, Type::Float) => {
                 let number = f64::from_bits(row.integer(offset as usize, 8) as u64);
@@ -102,7 +104,14 @@ impl Load {
             (row::Slot::Fixed { offset }, Type::Decimal) => {
                 let number =
                     i128::from_le_bytes(*row.fixed[offset as usize..].first_chunk().expect("16 bytes"));
-                if number == NULL_DECIMAL { Datum::Null } else { Datum::Decimal(Decimal(number)) }
+                match self.refinement {
+                    _ if number == NULL_DECIMAL => Datum::Null,
+                    Some(Refinement::Numeric { scale, .. }) => {
+                        let unit = 10_i128.pow(DECIMAL_SCALE - u32::from(scale));
+                        crate::Numeric::new(number / unit, scale.into()).into()
+                    }
+                    _ => Datum::from(Decimal(number)),
+                }
             }
             (row::Slot::Fixed { offset }, Type::Boolean) => match row.fixed[offset as usize] as i8 {
                 i8::MIN => Datum::Null,
@@ -111,6 +120,13 @@ impl Load {
             _ => Datum::Null,
         }
     }
+}
+
+/// Normalizes stored JSON, which is valid but may have been written as a plain string.
+#[inline(never)]
+fn jsonb_datum(stored: &Datum) -> Datum {
+    let Datum::Text(text) = stored else { return Datum::Null };
+    crate::postgres::input(text, crate::SqlType::Jsonb, &crate::postgres::UTC).unwrap_or_default()
 }
 
 fn tail_datum(bytes: Option<&[u8]>, column_type: Type) -> Datum {
@@ -144,7 +160,10 @@ pub(super) fn push_key(datum: &Datum, column_type: Type, key: &mut Vec<u8>) -> b
     };
     match (datum, column_type) {
         (Datum::Float(number), Type::Float) if *number > NULL_FLOAT => push_fixed(&number.to_le_bytes()),
-        (Datum::Decimal(number), Type::Decimal) => push_fixed(&number.0.to_le_bytes()),
+        (Datum::Decimal(number), Type::Decimal) => match number.to_decimal() {
+            Some(stored) if *number == stored.into() => push_fixed(&stored.0.to_le_bytes()),
+            _ => return false,
+        },
         (Datum::Timestamp(micros), Type::Timestamp) => key::push_integer(*micros, column_type, key),
         (Datum::Integer(number), _) if column_type.is_integer() && column_type.can_hold(*number) => {
             key::push_integer(*number, column_type, key);
@@ -298,7 +317,9 @@ impl Scan {
         for load in loads.iter().filter(|load| mask.hides(load.slot - self.first)) {
             let datum = &mut context.slots[load.slot];
             let masked = mask.value(load.slot - self.first, datum.to_value());
-            *datum = Datum::from_column(&masked, load.column_type);
+            // A masked string is not valid JSON.
+            let is_json = matches!(load.refinement, Some(Refinement::Json | Refinement::Jsonb));
+            *datum = if is_json { Datum::Null } else { Datum::from_column(&masked, load.column_type) };
         }
     }
 

@@ -127,7 +127,7 @@ impl<'p> PartialGroups<'p> {
     fn read_keys(&mut self, rows: &[RowRef<'_>]) {
         self.keys.clear();
         self.keys.resize(rows.len(), 0);
-        for SummaryKey { load, period, bits } in &self.summary.keys {
+        for SummaryKey { load, period, since_us, bits } in &self.summary.keys {
             if let row::Slot::Tail { ordinal } = load.location {
                 self.column.clear();
                 self.column.extend(rows.iter().map(|row| {
@@ -137,6 +137,13 @@ impl<'p> PartialGroups<'p> {
                 }));
             } else {
                 read_column(load, rows, &mut self.column);
+            }
+            if let (Some(period), Some(since_us)) = (period, since_us) {
+                // Each earlier row creates a group, so counting from the number of groups gives unused keys.
+                let earlier = self.column.iter_mut().filter(|time| (i64::MIN + 1..*since_us).contains(*time));
+                for (time, number) in earlier.zip(self.first_row_lengths.len() as i64..) {
+                    *time = -number * *period as i64;
+                }
             }
             match period {
                 Some(Period::Second) => to_period_indexes::<{ Period::Second as i64 }>(&mut self.column),

@@ -31,6 +31,7 @@ impl ViewScan {
         let times = from.iter().filter_map(time).fold(i64::MIN, i64::max)
             ..=to.iter().filter_map(time).fold(i64::MAX, i64::min);
         let value = self.key.as_ref().map(|(_, key)| key.value(context)).transpose()?;
+        #[expect(clippy::mutable_key_type, reason = "the cached sort key of jsonb never changes its order")]
         let keys = match (self.key.as_ref().map(|(column, _)| *column), &value) {
             _ if times.is_empty() => BTreeSet::new(),
             (column, Some(Datum::Array(all))) => all.iter().map(|value| column.zip(Some(value))).collect(),

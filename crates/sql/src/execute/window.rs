@@ -1,29 +1,48 @@
 //! Window function execution. The input is buffered, split by PARTITION BY and sorted. The function is then
 //! evaluated for each row.
 
-use super::{Context, Flow, Reservation, Sink, aggregate::Accumulator, row_set::RowSet, sort, try_flow};
+use super::{
+    Context, Flow, Reservation, Sink,
+    row_set::RowSet,
+    sliding::{Frame, Input, SlidingAggregate},
+    sort, try_flow,
+};
 use crate::{
     Datum, SqlError,
-    budget::{held_bytes, steps_of},
-    cast::arithmetic,
+    budget::{Budget, held_bytes, steps_of},
     error::Result,
     expression::Slot,
-    plan::{Aggregate, FrameBound, Node, Window, WindowFunction},
+    plan::{Exclusion, FrameBound, FrameUnit, Node, Window, WindowFunction},
+    postgres::TimeZone,
+    postgres::datetime,
 };
-use std::ops::Range;
-use tollgate_schema::value::ArithmeticOp;
+use std::{cmp::Ordering, ops::Range};
 
 /// The sorted rows of one window partition. Each row holds its sort keys, the function arguments and the
 /// carried values. An aggregate's arguments are preceded by a flag that is false if the row is skipped.
 struct Partition<'p> {
     window: &'p Window,
     rows: Vec<&'p [Datum]>,
-    /// The rows that tie with the current row in the sort order.
-    peers: Range<usize>,
-    /// Number of peer groups so far, including the current one.
-    peer_groups: usize,
-    /// The range of rows aggregated so far, and the resulting state.
-    accumulator: (Range<usize>, Accumulator),
+    /// The first row of each group of rows that tie in the sort order, followed by the number of rows.
+    peer_groups: Vec<usize>,
+    /// The index of the current row's peer group.
+    group: usize,
+    /// The values of the frame's offsets.
+    offsets: &'p [Datum; 2],
+    /// The start and the exclusive end of the previous row's frame.
+    bounds: [usize; 2],
+    aggregate: SlidingAggregate,
+}
+
+impl FrameBound {
+    /// Fails if `offset` is NULL, negative or NaN.
+    pub(crate) fn check_offset(offset: &Datum) -> Result<()> {
+        match offset {
+            Datum::Interval(interval) if interval.length_us() >= 0 => Ok(()),
+            Datum::Integer(_) | Datum::Decimal(_) | Datum::Float(_) if offset.float() >= 0.0 => Ok(()),
+            _ => Err(SqlError::coded("22013", "window frame offset must be a non-negative constant")),
+        }
+    }
 }
 
 impl Window {
@@ -34,6 +53,12 @@ impl Window {
         context: &mut Context<'_>,
         sink: Sink<'_>,
     ) -> Result<Flow> {
+        let mut offsets = [Datum::Integer(0), Datum::Integer(0)];
+        for (value, bound) in offsets.iter_mut().zip(&self.frame.bounds) {
+            let Some(offset) = bound.offset() else { continue };
+            *value = offset.value(context)?;
+            FrameBound::check_offset(value)?;
+        }
         let arguments = match &self.function {
             WindowFunction::Aggregate(aggregate) => 1 + aggregate.width(),
             _ => self.arguments.len(),
@@ -59,31 +84,17 @@ impl Window {
             }
             context.save(carried, &mut cells);
             context
-                .reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 8)
+                .reserve(&mut reservation, bytes + held_bytes(&cells[start..]) + 32)
                 .map(|()| Flow::Continue)
         })?;
         numbers.sort_unstable();
         let mut emit = |context: &mut Context<'_>| {
             for numbers in numbers.chunk_by(|a, b| a.0 == b.0) {
-                let mut rows: Vec<_> =
-                    numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
-                context.budget.sort(
-                    &mut rows,
-                    |&row| &row[..self.order.len()],
-                    |a, b| sort::compare(&self.order, a, b),
-                )?;
-                let mut partition = Partition {
-                    window: self,
-                    rows,
-                    peers: 0..0,
-                    peer_groups: 0,
-                    accumulator: Default::default(),
-                };
-                for at in 0..numbers.len() {
-                    context.slots[self.slot] = partition.value(at, context)?;
-                    context.restore(carried, &partition.rows[at][start_of_carried..])?;
-                    try_flow!(sink(context));
-                }
+                let rows = numbers.iter().map(|(_, row)| &cells[*row as usize * width..][..width]).collect();
+                let mut partition = Partition::new(self, rows, &offsets, &mut context.budget)?;
+                let flow = partition.emit(carried, context, sink);
+                partition.aggregate.release(context);
+                try_flow!(flow);
             }
             Ok(Flow::Continue)
         };
@@ -94,106 +105,148 @@ impl Window {
 }
 
 impl<'p> Partition<'p> {
+    fn new(
+        window: &'p Window,
+        mut rows: Vec<&'p [Datum]>,
+        offsets: &'p [Datum; 2],
+        budget: &mut Budget<'_>,
+    ) -> Result<Partition<'p>> {
+        let order = &window.order;
+        budget.sort(&mut rows, |&row| &row[..order.len()], |a, b| sort::compare(order, a, b))?;
+        let mut peer_groups = vec![0];
+        for (pair, next) in rows.windows(2).zip(1..) {
+            budget.spend(steps_of(&pair[0][..order.len()]))?;
+            peer_groups.extend(sort::compare(order, pair[0], pair[1]).is_ne().then_some(next));
+        }
+        peer_groups.push(rows.len());
+        let aggregate = SlidingAggregate::default();
+        Ok(Partition { window, rows, peer_groups, group: 0, offsets, bounds: [0, 0], aggregate })
+    }
+
+    fn emit(&mut self, carried: &[Slot], context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
+        for at in 0..self.rows.len() {
+            self.group += usize::from(at == self.peers().end);
+            context.slots[self.window.slot] = self.value(at, context)?;
+            context.restore(carried, &self.rows[at][self.rows[at].len() - carried.len()..])?;
+            try_flow!(sink(context));
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Returns the rows that tie with the current row.
+    fn peers(&self) -> Range<usize> {
+        self.peer_groups[self.group]..self.peer_groups[self.group + 1]
+    }
+
     fn arguments(&self, at: usize) -> &'p [Datum] {
         &self.rows[at][self.window.order.len()..]
     }
 
     /// Evaluates the function for row `at`. Must be called for each row in order.
     fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
-        let (window, count) = (self.window, self.rows.len());
-        if at == self.peers.end {
-            self.peers = at..at + 1;
-            while self
-                .rows
-                .get(self.peers.end)
-                .is_some_and(|row| sort::compare(&window.order, row, self.rows[at]).is_eq())
-            {
-                context.budget.spend(steps_of(&self.rows[at][..window.order.len()]))?;
-                self.peers.end += 1;
-            }
-            context.budget.spend(steps_of(&self.rows[at][..window.order.len()]))?;
-            self.peer_groups += 1;
-        }
+        let (window, count, peers) = (self.window, self.rows.len(), self.peers());
         let arguments = &self.arguments(at)[..window.arguments.len()];
-        let first_argument =
-            |at: Option<usize>| at.filter(|at| *at < count).map(|at| self.arguments(at)[0].clone());
-        Ok(match &window.function {
-            WindowFunction::RowNumber => Datum::Integer(at as i64 + 1),
-            WindowFunction::Rank => Datum::Integer(self.peers.start as i64 + 1),
-            WindowFunction::DenseRank => Datum::Integer(self.peer_groups as i64),
-            WindowFunction::PercentRank => Datum::Float(self.peers.start as f64 / (count - 1).max(1) as f64),
-            WindowFunction::CumeDist => Datum::Float(self.peers.end as f64 / count as f64),
-            WindowFunction::Ntile => tile(at, count, arguments[0].integer())?,
-            WindowFunction::Lag | WindowFunction::Lead => {
-                let distance = arguments.get(1).map_or(1, Datum::integer) as isize;
-                let distance = if let WindowFunction::Lag = window.function {
-                    distance.saturating_neg()
-                } else {
-                    distance
-                };
-                first_argument(at.checked_add_signed(distance))
-                    .or(arguments.get(2).cloned())
-                    .unwrap_or_default()
+        let distance = arguments.get(1).map_or(1, Datum::integer) as isize;
+        let row = match &window.function {
+            WindowFunction::RowNumber => return Ok(Datum::Integer(at as i64 + 1)),
+            WindowFunction::Rank => return Ok(Datum::Integer(peers.start as i64 + 1)),
+            WindowFunction::DenseRank => return Ok(Datum::Integer(self.group as i64 + 1)),
+            WindowFunction::PercentRank => {
+                return Ok(Datum::Float(peers.start as f64 / (count - 1).max(1) as f64));
             }
-            WindowFunction::FirstValue => first_argument(self.frame(at)?.next()).unwrap_or_default(),
-            WindowFunction::LastValue => first_argument(self.frame(at)?.next_back()).unwrap_or_default(),
-            WindowFunction::Aggregate(aggregate) => self.aggregate(aggregate, self.frame(at)?, context)?,
-        })
-    }
-
-    /// Aggregates `frame`. A growing frame is updated incrementally, while a sliding frame is recomputed.
-    fn aggregate(
-        &mut self,
-        aggregate: &Aggregate,
-        frame: Range<usize>,
-        context: &mut Context<'_>,
-    ) -> Result<Datum> {
-        if frame.start != self.accumulator.0.start || frame.end < self.accumulator.0.end {
-            self.accumulator = (frame.start..frame.start, Accumulator::default());
-        }
-        for at in self.accumulator.0.end..frame.end {
-            if let [Datum::Boolean(true), row @ ..] = self.arguments(at) {
-                context.budget.spend(steps_of(&row[..aggregate.width()]))?;
-                self.accumulator.1.add(aggregate, &row[..aggregate.width()])?;
+            WindowFunction::CumeDist => return Ok(Datum::Float(peers.end as f64 / count as f64)),
+            WindowFunction::Ntile if self.arguments(0)[0].is_null() => None,
+            WindowFunction::Ntile => return tile(at, count, self.arguments(0)[0].integer()),
+            WindowFunction::Aggregate(aggregate) => {
+                let frame = self.frame(at)?;
+                let input = Input { aggregate, rows: &self.rows, flag: window.order.len() };
+                return self.aggregate.value(frame, input, context);
             }
-            context.spend(1)?;
-        }
-        self.accumulator.0.end = frame.end;
-        self.accumulator.1.result(aggregate, &mut context.budget)
+            _ if arguments.get(1).is_some_and(Datum::is_null) => return Ok(Datum::Null),
+            WindowFunction::Lag => at.checked_add_signed(distance.saturating_neg()),
+            WindowFunction::Lead => at.checked_add_signed(distance),
+            WindowFunction::NthValue if distance < 1 => {
+                return Err(SqlError::coded("22016", "the position in NTH_VALUE must be at least 1"));
+            }
+            WindowFunction::NthValue => {
+                let [before, current, after] = self.frame(at)?;
+                before.chain(current).chain(after).nth(distance as usize - 1)
+            }
+            WindowFunction::LastValue => self.frame(at)?.into_iter().flatten().next_back(),
+        };
+        let value = row.filter(|row| *row < count).map(|row| &self.arguments(row)[0]);
+        Ok(value.or(arguments.get(2)).cloned().unwrap_or_default())
     }
 
-    fn frame(&self, at: usize) -> Result<Range<usize>> {
-        let start = self.bound(at, false)?;
-        Ok(start..self.bound(at, true)?.max(start))
+    fn frame(&mut self, at: usize) -> Result<Frame> {
+        self.bounds = [self.bound(at, 0)?, self.bound(at, 1)?];
+        let (start, end) = (self.bounds[0], self.bounds[1].max(self.bounds[0]));
+        let (excluded, retained) = match self.window.frame.exclusion {
+            Exclusion::NoOthers => (end..end, 0..0),
+            Exclusion::CurrentRow => (at..at + 1, 0..0),
+            Exclusion::Group => (self.peers(), 0..0),
+            Exclusion::Ties => (self.peers(), at..at + 1),
+        };
+        let parts = [start..excluded.start, retained, excluded.end..end];
+        Ok(parts.map(|rows| rows.start.clamp(start, end)..rows.end.clamp(start, end)))
     }
 
-    /// Returns the start of the frame, or its exclusive end if `is_end` is true.
-    fn bound(&self, at: usize, is_end: bool) -> Result<usize> {
-        let (window, count, end_offset) = (self.window, self.rows.len(), usize::from(is_end));
-        let (distance, is_before) = match &window.bounds[end_offset] {
-            FrameBound::Unbounded => return Ok(if is_end { count } else { 0 }),
-            FrameBound::Current if window.counts_rows => return Ok(at + end_offset),
-            FrameBound::Current => return Ok(if is_end { self.peers.end } else { self.peers.start }),
-            FrameBound::Preceding(distance) => (distance, true),
-            FrameBound::Following(distance) => (distance, false),
+    /// Returns the start of the frame for `side` 0, and its exclusive end for `side` 1.
+    fn bound(&self, at: usize, side: usize) -> Result<usize> {
+        let (Window { frame, order, .. }, count, offset) =
+            (self.window, self.rows.len(), &self.offsets[side]);
+        let is_before = matches!(frame.bounds[side], FrameBound::Preceding(_));
+        let moved = |from: usize, last: usize| {
+            let distance = offset.integer() as isize;
+            (from + side).saturating_add_signed(if is_before { -distance } else { distance }).min(last)
         };
-        if window.counts_rows {
-            let distance = distance.integer() as isize;
-            return Ok((at + end_offset)
-                .saturating_add_signed(if is_before { -distance } else { distance })
-                .min(count));
-        }
-        let op = if is_before == window.order[0].is_descending {
-            ArithmeticOp::Add
-        } else {
-            ArithmeticOp::Subtract
+        let zone = match (&frame.bounds[side], &frame.unit) {
+            (FrameBound::Unbounded, _) => return Ok(side * count),
+            (_, FrameUnit::Rows) => return Ok(moved(at, count)),
+            (_, FrameUnit::Groups) => {
+                return Ok(self.peer_groups[moved(self.group, self.peer_groups.len() - 1)]);
+            }
+            (bound, FrameUnit::Range(zone)) if bound.offset().is_some() && !self.rows[at][0].is_null() => {
+                zone
+            }
+            _ => return Ok(self.peer_groups[self.group + side]),
         };
-        let edge = [arithmetic(op, &self.rows[at][0], distance)?];
-        Ok(self.rows.partition_point(|row| {
-            let order = sort::compare(&window.order, row, &edge);
-            if is_end { order.is_le() } else { order.is_lt() }
-        }))
+        let key = &self.rows[at][..1];
+        let edge = shifted(&key[0], offset, is_before != order[0].is_descending, zone.as_ref())?;
+        let is_passed = |row: &&&[Datum]| {
+            let position = match &edge {
+                Some(edge) => sort::compare(order, row, std::slice::from_ref(edge)),
+                None if row[0].is_null() => sort::compare(order, row, key),
+                None if is_before => Ordering::Greater,
+                None => Ordering::Less,
+            };
+            position.is_lt() || side == 1 && position.is_eq()
+        };
+        Ok(self.bounds[side] + self.rows[self.bounds[side]..].iter().take_while(is_passed).count())
     }
+}
+
+/// Adds or subtracts the offset of a RANGE frame. Returns `None` if the result is beyond all possible keys.
+fn shifted(key: &Datum, offset: &Datum, subtracts: bool, zone: Option<&TimeZone>) -> Result<Option<Datum>> {
+    let shift = |key: i64, offset| if subtracts { key.checked_sub(offset) } else { key.checked_add(offset) };
+    Ok(match (key, offset) {
+        (_, Datum::Interval(offset)) => {
+            let signed = if subtracts { offset.negated()? } else { *offset };
+            match (key, zone) {
+                (Datum::Interval(key), _) => Some(Datum::Interval(key.plus(signed)?)),
+                (_, Some(zone)) => Some(Datum::Timestamp(datetime::add(key.integer(), signed, zone)?)),
+                (_, None) => shift(key.integer(), offset.micros).map(Datum::Timestamp),
+            }
+        }
+        (Datum::Decimal(key), Datum::Decimal(offset)) => {
+            Some(Datum::Decimal(if subtracts { key.minus(offset)? } else { key.plus(offset)? }))
+        }
+        (Datum::Float(key), _) => {
+            let signed = if subtracts { -offset.float() } else { offset.float() };
+            Some(Datum::Float(if signed.is_infinite() && !key.is_nan() { signed } else { key + signed }))
+        }
+        _ => shift(key.integer(), offset.integer()).map(Datum::Integer),
+    })
 }
 
 /// Returns the one-based NTILE bucket of row `at`. If the rows do not divide evenly, the first buckets get

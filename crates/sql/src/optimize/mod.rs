@@ -4,8 +4,12 @@
 //! repeatedly read inputs in hash tables. It uses only the schema and no statistics, so a statement always
 //! gets the same plan on every node.
 
+mod disjunction;
 mod partitionwise;
 mod summary;
+
+pub(crate) use disjunction::with_common_conjuncts;
+mod time;
 
 use crate::{
     Datum,
@@ -17,12 +21,15 @@ use tollgate_schema::catalog::{Catalog, CompareOp, TableDef, TableKind, TableOrg
 
 pub(crate) struct Optimizer<'a> {
     pub(crate) catalog: &'a Catalog,
+    pub(crate) time_zone: &'a crate::postgres::TimeZone,
     /// False when planning for read snapshots, which have no indexes.
     pub(crate) has_indexes: bool,
     /// Number of parameters. They occupy the first slots.
     pub(crate) parameters: usize,
     /// Number of caches allocated for the statement.
     pub(crate) caches: &'a mut usize,
+    /// Number of slots allocated for the statement.
+    pub(crate) slots: &'a mut usize,
 }
 
 /// Whether a node runs once per statement or once per outer row.
@@ -44,17 +51,32 @@ struct Restriction<'e> {
 
 impl Optimizer<'_> {
     /// Returns an optimized plan for `node` filtered by `conditions`.
-    pub(crate) fn optimize(&mut self, node: Node, mut conditions: Vec<Expr>, runs: Runs) -> Node {
+    pub(crate) fn optimize(&mut self, node: Node, conditions: Vec<Expr>, runs: Runs) -> Node {
+        // A volatile condition must be evaluated exactly once for each row of `node`.
+        let (volatile, movable) = conditions.into_iter().partition(Expr::is_volatile);
+        self.push_down(node, movable, runs).filter(volatile)
+    }
+
+    fn push_down(&mut self, node: Node, mut conditions: Vec<Expr>, runs: Runs) -> Node {
         match node {
+            _ if runs == Runs::Repeatedly && node.is_volatile() && node.outer(self.parameters).is_empty() => {
+                self.materialize(node, conditions)
+            }
             Node::Filter { input, conditions: mut own } => {
                 own.append(&mut conditions);
                 self.optimize(*input, own, runs)
             }
             Node::Join { kind: JoinKind::Inner, .. } => self.inner_joins(node, conditions, runs),
-            Node::Join { kind, left, right, conditions: own, .. } => {
+            Node::Join { kind, left, right, conditions: mut own, .. } => {
+                own.splice(..0, self.implied_filters(&own, &right.written()));
                 let (left_conditions, after) = split_independent(conditions, &right.written());
                 let left = self.optimize(*left, left_conditions, runs);
-                left.join(kind, self.optimize(*right, own, Runs::Repeatedly), Vec::new()).filter(after)
+                let right = if kind == JoinKind::Dependent {
+                    *right
+                } else {
+                    self.optimize(*right, own, Runs::Repeatedly)
+                };
+                left.join(kind, right, Vec::new()).filter(after)
             }
             Node::Project { input, computed } if self.can_push_down(&conditions, &computed, runs) => {
                 let (before, after) =
@@ -78,7 +100,7 @@ impl Optimizer<'_> {
         let slot_of = |expr: &Expr| if let Expr::Slot(slot) = expr { Some(*slot) } else { None };
         let mut own = node.written();
         match &node {
-            Node::Group { keys, .. } if !keys.is_empty() => {
+            Node::Group { keys, sets, .. } if !keys.is_empty() && sets.is_empty() => {
                 keys.iter()
                     .filter(|(slot, key)| slot_of(key) == Some(*slot))
                     .for_each(|(slot, _)| _ = own.remove(slot));
@@ -154,9 +176,24 @@ impl Optimizer<'_> {
                 None => after.push(condition),
             }
         }
-        let input = Box::new(self.optimize(node, before, Runs::Once));
+        if keys.is_empty()
+            && let Some(pairs) = after.iter().find_map(|it| self.alternative_keys(it, &own))
+        {
+            return self.look_up_any(node, before, &pairs).filter(after);
+        }
+        let input = self.optimize(node, before, Runs::Once);
+        self.hash_lookup(input, keys, probes).filter(after)
+    }
+
+    fn hash_lookup(&mut self, input: Node, keys: Vec<Expr>, probes: Vec<Expr>) -> Node {
         *self.caches += 1;
-        Node::HashLookup { input, keys, probes, carried: Vec::new(), cache: *self.caches - 1 }.filter(after)
+        Node::HashLookup {
+            input: Box::new(input),
+            keys,
+            probes,
+            carried: Vec::new(),
+            cache: *self.caches - 1,
+        }
     }
 
     /// Orders inner joins greedily, always adding the input that is cheapest to reach from those already
@@ -164,7 +201,11 @@ impl Optimizer<'_> {
     fn inner_joins(&mut self, node: Node, mut conditions: Vec<Expr>, mut runs: Runs) -> Node {
         let mut inputs = Vec::new();
         flatten(node, &mut inputs, &mut conditions);
+        let volatile = conditions.extract_if(.., |condition| condition.is_volatile()).collect();
         self.propagate_constants(&mut conditions);
+        let filters = inputs.iter().flat_map(|input| self.implied_filters(&conditions, &input.written()));
+        let filters = Vec::from_iter(filters);
+        conditions.splice(..0, filters);
         let mut inputs: Vec<_> =
             inputs.into_iter().map(|node| (node.written(), node.outer(self.parameters), node)).collect();
         let mut conditions: Vec<(Slots, Expr)> =
@@ -194,7 +235,7 @@ impl Optimizer<'_> {
             });
             runs = Runs::Repeatedly;
         }
-        joined.expect("a join has inputs")
+        joined.expect("a join has inputs").filter(volatile)
     }
 
     /// Ranks an input for join ordering, lowest first. Among equal access methods, the input that is probably
@@ -218,7 +259,8 @@ impl Optimizer<'_> {
             Path::History => 1,
             Path::Index(_) if !access.keys.is_empty() => 2,
             _ if conditions.iter().any(|condition| self.join_key(condition, own).is_some()) => 3,
-            _ => 4,
+            _ if conditions.iter().any(|condition| self.alternative_keys(condition, own).is_some()) => 4,
+            _ => 5,
         };
         (access_rank, size_rank)
     }
@@ -369,8 +411,13 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
         };
         match expr {
             Expr::Compare(op, sides) => {
-                add(&sides[0], Some(*op), Cow::Borrowed(&sides[1]));
-                add(&sides[1], Some(mirrored(*op)), Cow::Borrowed(&sides[0]));
+                for (side, op, other) in [(&sides[0], *op, &sides[1]), (&sides[1], mirrored(*op), &sides[0])]
+                {
+                    add(side, Some(op), Cow::Borrowed(other));
+                    for (column, op, bound) in time::local_bounds(side, op, other) {
+                        add(column, Some(op), Cow::Owned(bound));
+                    }
+                }
             }
             Expr::Any(CompareOp::Equal, sides) => add(&sides[0], None, Cow::Borrowed(&sides[1])),
             Expr::In(column, values) => {
@@ -379,7 +426,7 @@ fn restrictions<'e>(scan: &Scan, conditions: &'e [Expr]) -> Vec<Restriction<'e>>
             _ => {}
         }
     }
-    found.retain(|restriction| !is_masked(scan, restriction.column));
+    found.retain(|restriction| !is_masked(scan, restriction.column) && !restriction.other.is_volatile());
     found
 }
 

@@ -3,19 +3,14 @@
 //! For example, ten million taps can reach the GROUP BY as one row per station. See Yan and Larson, "Eager
 //! Aggregation and Lazy Aggregation", 1995.
 
-use super::{Optimizer, is_masked};
+use super::{Optimizer, is_masked, time::period_of};
 use crate::{
-    Datum, SqlType,
+    SqlType,
     expression::{Expr, Slot, Slots},
-    functions::time::UNITS,
-    plan::{Aggregate, AggregateKind, Load, Node, Path, Period, Scan, Subtotal, Summary, SummaryKey},
+    plan::{Aggregate, AggregateKind, Load, Node, Path, Scan, Subtotal, Summary, SummaryKey},
+    postgres::TimeZone,
 };
-use tollgate_schema::{
-    catalog::{TableKind, TimeUnit},
-    row,
-    types::Type,
-    value::ArithmeticOp,
-};
+use tollgate_schema::{catalog::TableKind, row, types::Type};
 
 impl Optimizer<'_> {
     /// Adds a [`Summary`] to each eligible full scan below a GROUP BY. The plan must already be pruned.
@@ -27,7 +22,7 @@ impl Optimizer<'_> {
     }
 
     fn summarize_group(&mut self, node: &mut Node) -> Option<()> {
-        let Node::Group { input, keys, aggregates } = node else { return None };
+        let Node::Group { input, keys, aggregates, .. } = node else { return None };
         let scan = leading_scan(input)?;
         if scan.access.path != Path::FullScan
             || scan.hides_order
@@ -50,8 +45,14 @@ impl Optimizer<'_> {
                 None => return None,
             }
         }
+        if readers.iter().any(|expr| expr.is_volatile()) {
+            return None;
+        }
         let read: Slots = readers.iter().flat_map(|expr| expr.slots()).collect();
-        let keys = columns.iter().filter(|load| read.contains(&load.slot)).map(|load| key(*load, &readers));
+        let keys = columns
+            .iter()
+            .filter(|load| read.contains(&load.slot))
+            .map(|load| key(*load, &readers, self.time_zone));
         // The keys must fit into 64 bits and each takes at least 8, so nine keys are enough to fail the size
         // check below.
         let keys: Vec<SummaryKey> = keys.take(9).collect::<Option<_>>()?;
@@ -84,62 +85,17 @@ fn leading_scan(node: &mut Node) -> Option<&mut Scan> {
 }
 
 /// Returns the grouping key for a column, or `None` if its values are probably too distinct to group.
-fn key(load: Load, readers: &[&Expr]) -> Option<SummaryKey> {
-    let (period, bits) = match (load.location, load.column_type) {
-        (row::Slot::Tail { .. }, _) => (None, u32::BITS),
+fn key(load: Load, readers: &[&Expr], zone: &TimeZone) -> Option<SummaryKey> {
+    let bits = match (load.location, load.column_type) {
+        (row::Slot::Tail { .. }, _) => u32::BITS,
         (_, Type::Timestamp) => {
-            let period = readers.iter().map(|expr| period_of(expr, load.slot)).min()??;
-            (Some(period), i64::BITS - (period as i64).ilog2())
+            let (period, since_us) = period_of(readers, load.slot, zone)?;
+            let bits = i64::BITS - (period as i64).ilog2();
+            return Some(SummaryKey { load, period: Some(period), since_us, bits });
         }
-        (_, number) => (None, 8 * number.fixed_width().filter(|_| number.is_integer())? as u32),
+        (_, number) => 8 * number.fixed_width().filter(|_| number.is_integer())? as u32,
     };
-    Some(SummaryKey { load, period, bits })
-}
-
-/// Returns the longest period to which the timestamp in slot `time` can be truncated without changing the
-/// value of `expr`. Returns `None` if no such period is known.
-fn period_of(expr: &Expr, time: Slot) -> Option<Period> {
-    let unit = |word: &Datum| UNITS[word.integer() as usize];
-    let call = if let Expr::Call(function, arguments) = expr {
-        (&*function.name, &arguments[..])
-    } else {
-        ("", &[][..])
-    };
-    match call {
-        ("truncate" | "date_trunc", [Expr::Literal(word), Expr::Slot(slot)])
-        | ("time_window", [Expr::Literal(word), Expr::Literal(_), Expr::Slot(slot)])
-            if *slot == time =>
-        {
-            match unit(word).1? {
-                TimeUnit::Microsecond | TimeUnit::Millisecond => None,
-                TimeUnit::Second => Some(Period::Second),
-                TimeUnit::Minute => Some(Period::Minute),
-                _ => Some(Period::Hour),
-            }
-        }
-        // Grafana generates `floor(extract(epoch from time) / 300) * 300`. The divisor is limited because a
-        // larger one would round the last microsecond of a bucket up into the next bucket.
-        ("floor", [Expr::Arithmetic(ArithmeticOp::Divide, sides)])
-            if let [
-                Expr::Call(extract, operands),
-                Expr::Literal(Datum::Integer(seconds @ 1..=1_000_000)),
-            ] = &**sides
-                && let ("_extract_decimal", [Expr::Literal(word), Expr::Slot(slot)]) =
-                    (&*extract.name, &operands[..])
-                && (unit(word).0, *slot) == ("epoch", time) =>
-        {
-            let divides = |period: &Period| seconds * Period::Second as i64 % *period as i64 == 0;
-            [Period::Hour, Period::Minute, Period::Second].into_iter().find(divides)
-        }
-        _ if *expr == Expr::Slot(time)
-            || expr.subquery().is_some_and(|inner| inner.outer.contains(&time)) =>
-        {
-            None
-        }
-        _ => {
-            expr.operands().iter().map(|operand| period_of(operand, time)).min().unwrap_or(Some(Period::Hour))
-        }
-    }
+    Some(SummaryKey { load, period: None, since_us: None, bits })
 }
 
 fn ignores_duplicates(aggregate: &Aggregate) -> bool {
@@ -160,6 +116,9 @@ fn subtotal(aggregate: &Aggregate, scan: &Scan, cache: usize) -> Option<Subtotal
     let (argument, is_decimal) = match &aggregate.arguments[..] {
         [] => return Some(Subtotal { kind, column: None, is_decimal: false, cache }),
         [Expr::Cast(argument, SqlType::Decimal)] if matches!(kind, Sum | Average) => (&**argument, true),
+        [Expr::Call(cast, operand)] if cast.name == "::numeric" && matches!(kind, Sum | Average) => {
+            (operand.first()?, false)
+        }
         [argument] => (argument, false),
         _ => return None,
     };

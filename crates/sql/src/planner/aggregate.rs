@@ -1,16 +1,17 @@
 //! Planning of aggregate and window function calls. Each call is recorded in the current scope and replaced
 //! by a slot. The enclosing SELECT adds the node that fills the slot.
 
-use super::{Planner, Typed, call::arguments, resolve_unknown, type_error};
+use super::{Planner, Typed, aggregate_types, call::arguments, resolve_unknown, type_error};
 use crate::{
     Datum, SqlError, SqlType,
     error::Result,
     expression::Expr,
-    plan::{Aggregate, AggregateKind, FrameBound, SortKey, Window, WindowFunction},
+    plan::{Aggregate, AggregateKind, SortKey},
+    postgres::number::statistics::Statistic,
 };
 use sqlparser::ast;
 
-fn aggregate_kind(name: &str) -> Option<AggregateKind> {
+pub(super) fn aggregate_kind(name: &str) -> Option<AggregateKind> {
     let variance = |is_sample, is_root| AggregateKind::Variance { is_sample, is_root };
     Some(match name {
         "count" | "approx_count_distinct" => AggregateKind::Count,
@@ -24,9 +25,25 @@ fn aggregate_kind(name: &str) -> Option<AggregateKind> {
         "stddev_pop" => variance(false, true),
         "percentile_cont" | "median" => AggregateKind::Percentile { interpolates: true },
         "percentile_disc" => AggregateKind::Percentile { interpolates: false },
+        "mode" => AggregateKind::Mode,
+        "bit_and" => AggregateKind::BitAnd,
+        "bit_or" => AggregateKind::BitOr,
+        "bit_xor" => AggregateKind::BitXor,
+        "corr" => AggregateKind::Regression(Statistic::Correlation),
+        "covar_pop" => AggregateKind::Regression(Statistic::Covariance { is_sample: false }),
+        "covar_samp" => AggregateKind::Regression(Statistic::Covariance { is_sample: true }),
+        "regr_count" => AggregateKind::Regression(Statistic::Count),
+        "regr_avgy" => AggregateKind::Regression(Statistic::Mean(0)),
+        "regr_avgx" => AggregateKind::Regression(Statistic::Mean(1)),
+        "regr_syy" => AggregateKind::Regression(Statistic::Squares(0)),
+        "regr_sxx" => AggregateKind::Regression(Statistic::Squares(1)),
+        "regr_sxy" => AggregateKind::Regression(Statistic::Products),
+        "regr_r2" => AggregateKind::Regression(Statistic::Determination),
+        "regr_slope" => AggregateKind::Regression(Statistic::Slope),
+        "regr_intercept" => AggregateKind::Regression(Statistic::Intercept),
         "array_agg" => AggregateKind::Array,
         "string_agg" => AggregateKind::Text,
-        _ => return None,
+        _ => AggregateKind::Json(crate::postgres::json::JsonAggregate::named(name)?),
     })
 }
 
@@ -40,6 +57,12 @@ impl<'a> Planner<'a> {
     ) -> Result<Option<Typed>> {
         let misplaced =
             || SqlError::syntax(format!("{} is not allowed in this context", name.to_uppercase()));
+        if call.null_treatment.is_some() {
+            return Err(SqlError::unsupported("IGNORE NULLS"));
+        }
+        if !matches!(call.parameters, ast::FunctionArguments::None) {
+            return Err(SqlError::syntax("a function call can have only one argument list"));
+        }
         let (Some(list), true) = (list, call.over.is_some() || aggregate_kind(name).is_some()) else {
             return Ok(None);
         };
@@ -56,13 +79,22 @@ impl<'a> Planner<'a> {
         } else {
             let mut known = self.scope().aggregates.take().ok_or_else(misplaced)?;
             let (aggregate, result) = self.aggregate(name, call, list)?;
-            let slot =
-                known.iter().find(|(_, other)| *other == aggregate).map(|(slot, _)| *slot).unwrap_or_else(
-                    || {
-                        known.push((self.slot(), aggregate));
-                        known[known.len() - 1].0
-                    },
-                );
+            let read = crate::expression::Slots::from_iter(aggregate.expressions().flat_map(Expr::slots));
+            let reads =
+                |scope: &super::Scope<'_>| scope.fields.iter().any(|field| read.contains(&field.slot));
+            // In PostgreSQL, such an aggregate belongs to the outer query.
+            if self.is_postgresql() && self.scopes.iter().rev().position(reads).is_some_and(|level| level > 0)
+            {
+                return Err(SqlError::unsupported("an aggregate of only an outer query's columns"));
+            }
+            let slot = known
+                .iter()
+                .find(|(_, other)| other.is_identical(&aggregate))
+                .map(|(slot, _)| *slot)
+                .unwrap_or_else(|| {
+                    known.push((self.aggregate_slot(&aggregate), aggregate));
+                    known[known.len() - 1].0
+                });
             (self.scope().aggregates, self.scope().windows) = (Some(known), windows);
             (slot, result.sql_type, result.declared)
         };
@@ -71,18 +103,34 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans an aggregate and returns it with its result type.
-    fn aggregate(
+    pub(super) fn aggregate(
         &mut self,
         name: &str,
         call: &'a ast::Function,
         list: &'a ast::FunctionArgumentList,
     ) -> Result<(Aggregate, Typed)> {
         let display_name = name.to_uppercase();
-        let kind = aggregate_kind(name)
+        let mut kind = aggregate_kind(name)
             .ok_or_else(|| SqlError::syntax(format!("{display_name} is not a window function")))?;
         let is_star =
             name == "count" && list.args == [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Wildcard)];
-        let mut given = if is_star { Vec::new() } else { self.exprs(arguments(&list.args)?)? };
+        let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
+            || name == "approx_count_distinct";
+        let mut given = match &mut kind {
+            _ if is_star => Vec::new(),
+            // There is no row type, but an array with mixed elements has the same equality.
+            AggregateKind::Count
+                if self.is_postgresql()
+                    && let [ast::Expr::Tuple(row)] = arguments(&list.args)?[..] =>
+            {
+                let values = self.exprs(row)?.into_iter().map(|value| value.expr).collect();
+                vec![Typed::new(Expr::Array(values), SqlType::Text.array())]
+            }
+            AggregateKind::Json(json) => {
+                self.json_aggregate_arguments(json, &arguments(&list.args)?, is_distinct)?
+            }
+            _ => self.exprs(arguments(&list.args)?)?,
+        };
         let mut order = match &list.clauses[..] {
             [] => self.sort_keys(&call.within_group)?,
             [ast::FunctionArgumentClause::OrderBy(keys)] => self.sort_keys(keys)?,
@@ -98,6 +146,10 @@ impl<'a> Planner<'a> {
                 given.push(Typed::literal(Datum::Float(0.5)));
             }
             (AggregateKind::Percentile { .. }, [key], _) => given.insert(0, self.expr(&key.expr)?),
+            (AggregateKind::Mode, [key], None) => given.push(self.expr(&key.expr)?),
+            (AggregateKind::Mode, ..) => {
+                return Err(SqlError::syntax("expected MODE() WITHIN GROUP (ORDER BY value)"));
+            }
             (AggregateKind::Percentile { .. }, ..) => {
                 return Err(SqlError::syntax(format!(
                     "expected {display_name}(fraction) WITHIN GROUP (ORDER BY value)"
@@ -105,36 +157,71 @@ impl<'a> Planner<'a> {
             }
             _ => {}
         }
-        let (types, sql_type) = self.signature(
-            kind,
-            given.first().map_or(SqlType::Unknown, |value| value.sql_type),
-            &display_name,
-        )?;
-        let is_distinct = list.duplicate_treatment == Some(ast::DuplicateTreatment::Distinct)
-            || name == "approx_count_distinct";
+        let first = given.first().map_or(SqlType::Unknown, |value| value.sql_type);
+        let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
+        let is_native = self.context.has_native_types
+            && (first.is_integer() && (is_min_or_max || kind == AggregateKind::Sum)
+                || kind == AggregateKind::Text
+                || matches!(kind, AggregateKind::Variance { .. }));
+        let exact = if self.is_postgresql() && !is_native {
+            aggregate_types::signature(name, kind, &given)?
+        } else {
+            None
+        };
+        let (types, sql_type) = exact.map_or_else(|| self.signature(kind, first, &display_name), Ok)?;
         if given.len() != types.len() && (!is_star || is_distinct) {
             return Err(SqlError::syntax(format!(
                 "{display_name} requires {}",
                 ["one argument", "two arguments"][types.len() - 1]
             )));
         }
-        let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        let declared = given.first().and_then(|value| value.declared).filter(|_| is_min_or_max);
+        let declared =
+            given.first().and_then(|value| value.declared).filter(|_| is_min_or_max && !self.is_postgresql());
         let arguments = given
             .into_iter()
             .zip(types)
             .map(|(argument, to)| self.convert(argument, to))
             .collect::<Result<_>>()?;
         let filter = call.filter.as_ref().map(|filter| self.condition(filter)).transpose()?;
-        Ok((
-            Aggregate { kind, arguments, is_distinct, filter, order, subtotal: None },
-            Typed { expr: Expr::NULL, sql_type, declared },
-        ))
+        let postgres_type = self.is_postgresql().then_some(sql_type);
+        let mut aggregate =
+            Aggregate { kind, arguments, is_distinct, filter, order, postgres_type, subtotal: None };
+        if self.is_postgresql() {
+            self.apply_postgres_clauses(&mut aggregate, call, list)?;
+        }
+        Ok((aggregate, Typed { expr: Expr::NULL, sql_type, declared }))
+    }
+
+    /// Rejects clauses that do not apply to the aggregate, and sorts DISTINCT values as PostgreSQL does.
+    fn apply_postgres_clauses(
+        &mut self,
+        aggregate: &mut Aggregate,
+        call: &ast::Function,
+        list: &ast::FunctionArgumentList,
+    ) -> Result<()> {
+        let is_ordered_set = matches!(aggregate.kind, AggregateKind::Percentile { .. } | AggregateKind::Mode);
+        if !call.within_group.is_empty()
+            && (!is_ordered_set || aggregate.is_distinct || !list.clauses.is_empty())
+        {
+            return Err(SqlError::syntax(format!(
+                "WITHIN GROUP is not allowed in this call of {}",
+                call.name
+            )));
+        }
+        if aggregate.is_distinct && matches!(aggregate.kind, AggregateKind::Regression(_)) {
+            return Err(SqlError::unsupported(format_args!("DISTINCT in {}", call.name)));
+        }
+        let collects =
+            matches!(aggregate.kind, AggregateKind::Array | AggregateKind::Text | AggregateKind::Json(_));
+        if aggregate.is_distinct && (collects || aggregate.rounds() && aggregate.order.is_empty()) {
+            self.sort_distinct(aggregate)?;
+        }
+        Ok(())
     }
 
     /// Returns an aggregate's parameter types and result type, given the type of its first argument.
     fn signature(&self, kind: AggregateKind, given: SqlType, name: &str) -> Result<(Vec<SqlType>, SqlType)> {
-        use SqlType::{BigInt, Decimal, Float, Interval, Text, Unknown};
+        use SqlType::{BigInt, Float, Interval, Text, Unknown};
         let is_number = given.is_number() || given == Unknown;
         let same = |sql_type| (vec![sql_type], sql_type);
         Ok(match kind {
@@ -142,7 +229,6 @@ impl<'a> Planner<'a> {
             AggregateKind::Min | AggregateKind::Max => same(resolve_unknown(given)),
             AggregateKind::Sum | AggregateKind::Average if given == Interval => same(Interval),
             AggregateKind::Sum if is_number => same(given.max(BigInt)),
-            AggregateKind::Average if is_number && self.is_postgresql() => same(given.max(Decimal)),
             AggregateKind::Average if is_number => same(if given == Unknown { BigInt } else { given }),
             AggregateKind::Variance { .. } if is_number => same(Float),
             AggregateKind::Percentile { interpolates: true } if is_number => (vec![Float, Float], Float),
@@ -153,188 +239,27 @@ impl<'a> Planner<'a> {
                 (vec![resolve_unknown(given)], resolve_unknown(given).array())
             }
             AggregateKind::Text => (vec![Text, Text], Text),
+            AggregateKind::Mode
+            | AggregateKind::BitAnd
+            | AggregateKind::BitOr
+            | AggregateKind::BitXor
+            | AggregateKind::Regression(_) => {
+                return Err(SqlError::coded("42883", format!("{name} requires PostgreSQL conventions")));
+            }
             _ => return Err(type_error(format!("{name} cannot be applied to type {given}"))),
         })
     }
 
-    fn window(
-        &mut self,
-        name: &str,
-        call: &'a ast::Function,
-        list: &'a ast::FunctionArgumentList,
-        over: &'a ast::WindowType,
-    ) -> Result<(Window, SqlType)> {
-        self.count_joins(1)?;
-        if call.null_treatment.is_some() {
-            return Err(SqlError::unsupported("IGNORE NULLS"));
-        }
-        let (function, arguments, sql_type) = if aggregate_kind(name).is_some() {
-            let (aggregate, result) = self.aggregate(name, call, list)?;
-            if aggregate.is_distinct {
-                return Err(SqlError::unsupported("DISTINCT in a window function"));
-            }
-            (WindowFunction::Aggregate(aggregate), Vec::new(), result.sql_type)
-        } else if list.clauses.is_empty() && call.filter.is_none() {
-            let given = self.exprs(arguments(&list.args)?)?;
-            self.window_function(name, given)?
-        } else {
-            return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
-        };
-        // A window inherits missing clauses from the named window that it references.
-        let specs = self.window_specs(over)?;
-        let partition = self
-            .exprs(specs.iter().flat_map(|spec| &spec.partition_by))?
-            .into_iter()
-            .map(|key| key.expr)
-            .collect();
-        let order_by =
-            specs.iter().map(|spec| &spec.order_by[..]).find(|order| !order.is_empty()).unwrap_or_default();
-        let order = self.sort_keys(order_by)?;
-        let (counts_rows, bounds) = match specs.iter().find_map(|spec| spec.window_frame.as_ref()) {
-            Some(frame) => self.frame(frame, order_by)?,
-            None => (false, [FrameBound::Unbounded, FrameBound::Current]),
-        };
-        Ok((
-            Window { slot: self.slot(), function, arguments, partition, order, counts_rows, bounds },
-            sql_type,
-        ))
-    }
-
-    fn window_function(
-        &mut self,
-        name: &str,
-        mut given: Vec<Typed>,
-    ) -> Result<(WindowFunction, Vec<Expr>, SqlType)> {
-        use SqlType::{BigInt, Float};
-        let function = match (name, given.len()) {
-            ("row_number", 0) => return Ok((WindowFunction::RowNumber, Vec::new(), BigInt)),
-            ("rank", 0) => return Ok((WindowFunction::Rank, Vec::new(), BigInt)),
-            ("dense_rank", 0) => return Ok((WindowFunction::DenseRank, Vec::new(), BigInt)),
-            ("percent_rank", 0) => return Ok((WindowFunction::PercentRank, Vec::new(), Float)),
-            ("cume_dist", 0) => return Ok((WindowFunction::CumeDist, Vec::new(), Float)),
-            ("ntile", 1) => {
-                return Ok((WindowFunction::Ntile, vec![self.convert(given.remove(0), BigInt)?], BigInt));
-            }
-            ("lag", 1..=3) => WindowFunction::Lag,
-            ("lead", 1..=3) => WindowFunction::Lead,
-            ("first_value", 1) => WindowFunction::FirstValue,
-            ("last_value", 1) => WindowFunction::LastValue,
-            (_, count) => {
-                return Err(SqlError::syntax(format!(
-                    "window function {} with {count} argument(s) does not exist",
-                    name.to_uppercase()
-                )));
-            }
-        };
-        let distance = (given.len() > 1).then(|| self.convert(given.remove(1), BigInt)).transpose()?;
-        let (mut arguments, sql_type) = self.unify(given, "combine")?;
-        arguments.splice(1..1, distance);
-        Ok((function, arguments, sql_type))
-    }
-
-    /// Returns the window's specification, followed by the chain of named windows that it references.
-    fn window_specs(&mut self, over: &'a ast::WindowType) -> Result<Vec<&'a ast::WindowSpec>> {
-        let (mut specs, mut name) = match over {
-            ast::WindowType::WindowSpec(spec) => (vec![spec], spec.window_name.as_ref()),
-            ast::WindowType::NamedWindow(name) => (Vec::new(), Some(name)),
-        };
-        // A window can only reference windows defined before it.
-        let mut known = self.scope().named_windows.iter().rev();
-        while let Some(wanted) = name {
-            name = match known
-                .find(|window| window.0.value.eq_ignore_ascii_case(&wanted.value))
-                .map(|window| &window.1)
-            {
-                Some(ast::NamedWindowExpr::NamedWindow(other)) => Some(other),
-                Some(ast::NamedWindowExpr::WindowSpec(spec)) => {
-                    specs.push(spec);
-                    spec.window_name.as_ref()
-                }
-                None => {
-                    return Err(SqlError::syntax(format!("window {wanted} does not exist")).at(wanted.span));
-                }
-            };
-        }
-        Ok(specs)
-    }
-
-    fn frame(
-        &mut self,
-        frame: &'a ast::WindowFrame,
-        order: &'a [ast::OrderByExpr],
-    ) -> Result<(bool, [FrameBound; 2])> {
-        use ast::WindowFrameBound::{CurrentRow, Following, Preceding};
-        let counts_rows = match frame.units {
-            ast::WindowFrameUnits::Groups => return Err(SqlError::unsupported("GROUPS frame mode")),
-            units => units == ast::WindowFrameUnits::Rows,
-        };
-        let mut bound = |bound: &'a ast::WindowFrameBound, is_end: bool| match bound {
-            CurrentRow => Ok(FrameBound::Current),
-            Preceding(None) if !is_end => Ok(FrameBound::Unbounded),
-            Following(None) if is_end => Ok(FrameBound::Unbounded),
-            Preceding(Some(distance)) => {
-                self.distance(distance, counts_rows, order).map(FrameBound::Preceding)
-            }
-            Following(Some(distance)) => {
-                self.distance(distance, counts_rows, order).map(FrameBound::Following)
-            }
-            _ => Err(SqlError::syntax(
-                "a window frame cannot start at UNBOUNDED FOLLOWING or end at UNBOUNDED PRECEDING",
-            )),
-        };
-        Ok((
-            counts_rows,
-            [
-                bound(&frame.start_bound, false)?,
-                bound(frame.end_bound.as_ref().unwrap_or(&CurrentRow), true)?,
-            ],
-        ))
-    }
-
-    /// Evaluates a frame offset, which is a row count for ROWS and a difference in the sort key for RANGE.
-    fn distance(
-        &mut self,
-        distance: &'a ast::Expr,
-        counts_rows: bool,
-        order: &'a [ast::OrderByExpr],
-    ) -> Result<Datum> {
-        let key = match order {
-            _ if counts_rows => SqlType::BigInt,
-            [key] => self.expr(&key.expr)?.sql_type,
-            _ => SqlType::Unknown,
-        };
-        let to = match key {
-            _ if key.is_number() => key.max(SqlType::BigInt),
-            _ if key.is_datetime() => SqlType::Interval,
-            _ => {
-                return Err(SqlError::syntax(
-                    "RANGE with an offset requires exactly one ORDER BY column of a numeric or timestamp \
-                     type",
-                ));
-            }
-        };
-        let distance = self.expr(distance)?;
-        match self.convert(distance, to)? {
-            Expr::Literal(Datum::Interval(interval)) if interval.length_us() >= 0 => {
-                Ok(Datum::Interval(interval))
-            }
-            Expr::Literal(number) if SqlType::of(&number).is_number() && number.float() >= 0.0 => Ok(number),
-            _ => Err(SqlError::syntax("window frame offset must be a non-negative constant")),
-        }
-    }
-
     pub(super) fn sort_keys(&mut self, keys: &'a [ast::OrderByExpr]) -> Result<Vec<SortKey>> {
-        keys.iter()
-            .map(|key| self.expr(&key.expr).map(|typed| self.sort_key(typed.expr, key.options)))
-            .collect()
+        keys.iter().map(|key| self.expr(&key.expr).and_then(|typed| self.sort_key(typed.expr, key))).collect()
     }
 
-    pub(super) fn sort_key(&self, expr: Expr, options: ast::OrderByOptions) -> SortKey {
-        let is_descending = options.asc == Some(false);
-        SortKey {
-            expr,
-            is_descending,
-            has_nulls_first: options.nulls_first.unwrap_or(is_descending == self.is_postgresql()),
+    pub(super) fn sort_key(&self, expr: Expr, key: &ast::OrderByExpr) -> Result<SortKey> {
+        if key.with_fill.is_some() {
+            return Err(SqlError::unsupported("WITH FILL"));
         }
+        let is_descending = key.options.asc == Some(false);
+        let has_nulls_first = key.options.nulls_first.unwrap_or(is_descending == self.is_postgresql());
+        Ok(SortKey { expr, is_descending, has_nulls_first })
     }
 }

@@ -7,6 +7,7 @@ use crate::{
     expression::{Expr, SubqueryUse},
     functions::{self, Pattern, time},
     plan::Node,
+    postgres::{self, Resolved},
 };
 use sqlparser::ast::{self, Expr as E};
 use std::sync::Arc;
@@ -37,7 +38,19 @@ impl<'a> Planner<'a> {
         if !is_plain || call.filter.is_some() || !call.within_group.is_empty() {
             return Err(SqlError::syntax(format!("{} is not an aggregate function", name.to_uppercase())));
         }
+        if let Some(list) = list.filter(|_| name == "make_interval" && self.is_postgresql()) {
+            return self.make_interval(&list.args);
+        }
         let ast_arguments = arguments(list.map_or(&[], |list| &list.args))?;
+        if name == "grouping" {
+            return self.grouping_call(&ast_arguments);
+        }
+        if let Some(typed) = self.whole_row_call(&name, &ast_arguments)? {
+            return Ok(typed);
+        }
+        if let Some(typed) = self.volatile_call(&name, &ast_arguments)? {
+            return Ok(typed);
+        }
         self.spend(LOOKUP_STEPS)?;
         let candidates = self.candidates(&name);
         let is_unit = |position: usize| {
@@ -46,6 +59,16 @@ impl<'a> Planner<'a> {
             })
         };
         let argument = |(position, expr): (usize, &&'a E)| match expr {
+            // PostgreSQL's functions take the unit as a string, which may come from a column.
+            E::Identifier(word)
+                if is_unit(position)
+                    && self.is_postgresql()
+                    && postgres::function_names().any(|known| known == name)
+                    && let Ok(typed) = self.name(None, word)
+                    && !typed.sql_type.is_number() =>
+            {
+                Ok(typed)
+            }
             E::Identifier(word) if is_unit(position) => Ok(Typed::literal(word.value.as_str())),
             _ => self.expr(expr),
         };
@@ -55,6 +78,10 @@ impl<'a> Planner<'a> {
 
     /// Resolves an identifier as a function that needs no parentheses, such as NOW.
     pub(super) fn bare_function(&mut self, word: &str) -> Result<Option<Typed>> {
+        // Tollgate does not implement VoltDB's row migration.
+        if word == "migrating" && self.context.has_native_types {
+            return Ok(Some(Typed::literal(Datum::Boolean(false))));
+        }
         let is_function = word == "now" || self.candidates(word).iter().any(|function| function.arity.1 == 0);
         is_function.then(|| self.named_call(word, Vec::new())).transpose()
     }
@@ -62,6 +89,11 @@ impl<'a> Planner<'a> {
     /// Plans a call by name. Special forms, which short-circuit or depend on more than their arguments, take
     /// precedence.
     fn named_call(&mut self, name: &str, mut arguments: Vec<Typed>) -> Result<Typed> {
+        if self.is_postgresql()
+            && let Some(typed) = self.postgres_special_form(name, &mut arguments)?
+        {
+            return Ok(typed);
+        }
         let now = Typed::new(Expr::Now, SqlType::Timestamp);
         match (name, arguments.len()) {
             (
@@ -88,14 +120,13 @@ impl<'a> Planner<'a> {
                 let ((all, sql_type), is_greatest) = (self.unify(arguments, "compare")?, name == "greatest");
                 let extreme = Function::metered(name, "any... => any", move |all, _| {
                     let values = all.iter().filter(|datum| !datum.is_null());
-                    Ok(if is_greatest { values.max() } else { values.min() }.cloned().unwrap_or_default())
+                    Ok(if is_greatest { values.rev().max() } else { values.min() }
+                        .cloned()
+                        .unwrap_or_default())
                 });
                 Ok(Typed::new(Expr::Call(Arc::new(extreme), all), sql_type))
             }
-            ("date_part", 2) => self.extract(arguments),
-            ("concat", _) if self.is_postgresql() => self.apply("_concat_values", arguments),
-            ("substring" | "substr", 3) if self.is_postgresql() => self.apply("_substring", arguments),
-            ("log", 1) if self.is_postgresql() => self.apply("log10", arguments),
+            ("date_part", 2) if !self.is_postgresql() => self.extract(arguments),
             _ => match self.table_function(name, &mut arguments, false)? {
                 Some(Relation { node, fields }) => {
                     let functions = self.scope().table_functions.as_mut().filter(|_| fields.len() == 1);
@@ -125,7 +156,7 @@ impl<'a> Planner<'a> {
             }
         }
         // As in VoltDB, all results are converted to strings if any of them is a string.
-        if results.iter().any(|result| result.sql_type == SqlType::Text) {
+        if results.iter().any(|result| result.sql_type.is_string()) {
             let texts = results
                 .into_iter()
                 .map(|result| Ok(Typed::new(self.convert(result, SqlType::Text)?, SqlType::Text)));
@@ -135,7 +166,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans EXTRACT. The first argument is the date part.
-    fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
+    pub(super) fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
         let name =
             if time::has_fraction(unit_of(&arguments[0])?) { "_extract_decimal" } else { "_extract_integer" };
         self.apply(name, arguments)
@@ -155,7 +186,7 @@ impl<'a> Planner<'a> {
                 ("left", vec![expr, length])
             }
             E::Substring { expr, substring_from, substring_for, .. } => (
-                if self.is_postgresql() && substring_for.is_some() { "_substring" } else { "substring" },
+                "substring",
                 [expr].into_iter().chain(substring_from).chain(substring_for).map(|expr| &**expr).collect(),
             ),
             E::Overlay { expr, overlay_what, overlay_from, overlay_for } => (
@@ -176,7 +207,7 @@ impl<'a> Planner<'a> {
                     Some(ast::TrimWhereField::Trailing) => ["rtrim", "_trim_trailing"],
                     _ => ["btrim", "_trim_both"],
                 };
-                let name = names[usize::from(trim_what.is_some() && !self.is_postgresql())];
+                let name = names[usize::from(trim_what.is_some())];
                 (name, [expr].into_iter().chain(trim_what).map(|expr| &**expr).collect())
             }
             E::Position { expr, r#in } => ("position", vec![expr, r#in]),
@@ -188,27 +219,36 @@ impl<'a> Planner<'a> {
                     "a row constructor is only allowed in a row comparison or before IN",
                 ));
             }
-            E::GroupingSets(_) | E::Cube(_) | E::Rollup(_) => {
-                return Err(SqlError::unsupported("GROUP BY with ROLLUP, CUBE or GROUPING SETS"));
-            }
             _ => return Err(SqlError::unsupported("this kind of expression")),
         };
         let arguments = self.exprs(ast_arguments)?;
         self.apply(name, arguments)
     }
 
-    fn candidates(&self, name: &str) -> Vec<Function> {
+    pub(super) fn candidates(&self, name: &str) -> Vec<Function> {
         let from_extension = self.context.extension.map_or(Vec::new(), |extension| extension.functions(name));
         from_extension.into_iter().chain(functions::named(name)).collect()
     }
 
-    /// Resolves and plans a function call. Selects the first matching overload among those that convert the
-    /// fewest string literals to other types.
+    /// Resolves and plans a function call.
     pub(super) fn apply(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
         self.spend(LOOKUP_STEPS)?;
+        if self.context.has_native_types {
+            return self.native_apply(name, arguments);
+        }
+        if self.is_postgresql() {
+            return self.postgres_apply(name, arguments);
+        }
+        self.invoke(self.overload(name, &arguments)?, arguments)
+    }
+
+    /// Finds a function of the extension or of VoltDB. Selects the first matching overload among those that
+    /// convert the fewest string literals to other types.
+    pub(super) fn overload(&self, name: &str, arguments: &[Typed]) -> Result<Function> {
         let candidates = self.candidates(name);
         if candidates.is_empty() {
-            let hint = did_you_mean(name, functions::function_names());
+            let more = postgres::function_names().filter(|_| self.is_postgresql());
+            let hint = did_you_mean(name, functions::function_names().chain(more));
             return Err(SqlError::new(
                 ErrorKind::UnknownFunction,
                 format!("function {} does not exist{hint}", name.to_uppercase()),
@@ -216,10 +256,9 @@ impl<'a> Planner<'a> {
         }
         let accepts = |function: &&Function| {
             accepts_count(function, arguments.len())
-                && arguments
-                    .iter()
-                    .enumerate()
-                    .all(|(position, argument)| accepts(function.parameter(position), argument.sql_type))
+                && arguments.iter().enumerate().all(|(position, argument)| {
+                    accepts(function.parameter(position), argument.sql_type.voltdb())
+                })
         };
         let coercion_count = |function: &&Function| {
             let needs_coercion = |(position, argument): &(usize, &Typed)| {
@@ -236,7 +275,7 @@ impl<'a> Planner<'a> {
                 .collect();
             return Err(type_error(format!("expected {}, found ({})", known.join(" or "), given.join(", "))));
         };
-        self.invoke(function.clone(), arguments)
+        Ok(function.clone())
     }
 
     pub(super) fn invoke(&mut self, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
@@ -247,10 +286,15 @@ impl<'a> Planner<'a> {
                     exprs.push(self.unit(argument)?);
                     continue;
                 }
+                // VoltDB's functions take microseconds for a timestamp under both conventions.
+                (Pattern::Type(SqlType::Timestamp), given) if given.is_integer() && self.is_postgresql() => {
+                    exprs.push(Expr::Cast(Box::new(argument.expr), SqlType::Timestamp));
+                    continue;
+                }
                 (Pattern::Type(to), _) => to,
                 (Pattern::Printable, _) => SqlType::Text,
                 (Pattern::Number, SqlType::Unknown) => SqlType::Float,
-                (Pattern::Number, number) => number.max(SqlType::BigInt),
+                (Pattern::Number, number) => number.voltdb().max(SqlType::BigInt),
                 (Pattern::Array, array) => resolve_unknown(array.array()),
                 (Pattern::Element, _) => first.element().unwrap_or_default(),
                 (Pattern::Same, _) => first,
@@ -287,9 +331,31 @@ impl<'a> Planner<'a> {
         let types: Vec<SqlType> = arguments.iter().map(|argument| argument.sql_type).collect();
         let from_extension =
             self.context.extension.and_then(|extension| extension.table_function(name, &types));
-        let Some(function) = from_extension.or_else(|| functions::table_function(name, &types)) else {
-            return Ok(None);
+        let built_in = if self.is_postgresql() && postgres::returns_set(name) {
+            let resolve = |types: &[SqlType]| match postgres::resolve(name, types, self.context.time_zone)? {
+                Some(Resolved::Set(function)) => Ok(Some(function)),
+                _ => Ok(None),
+            };
+            match (name, types.len()) {
+                // With several arrays, UNNEST returns one column for each.
+                ("unnest", 2..=100) => {
+                    let columns = types.chunks(1).map(resolve).collect::<Result<Option<Vec<_>>>>()?;
+                    columns.into_iter().flatten().reduce(crate::TableFunction::zip)
+                }
+                ("generate_series", _)
+                    if self.context.has_native_types && types.iter().all(|it| it.is_integer()) =>
+                {
+                    resolve(&vec![SqlType::BigInt; types.len()])?
+                }
+                ("generate_subscripts", 2) if self.context.has_native_types => {
+                    resolve(&[types[0], SqlType::Integer])?
+                }
+                _ => resolve(&types)?,
+            }
+        } else {
+            functions::table_function(name, &types)
         };
+        let Some(function) = from_extension.or(built_in) else { return Ok(None) };
         let converted =
             arguments.drain(..).zip(&function.parameters).map(|(argument, to)| self.convert(argument, *to));
         let arguments = converted.collect::<Result<_>>()?;
@@ -329,7 +395,7 @@ fn accepts(pattern: Pattern, given: SqlType) -> bool {
     }
 }
 
-fn unit_of(argument: &Typed) -> Result<usize> {
+pub(super) fn unit_of(argument: &Typed) -> Result<usize> {
     let Expr::Literal(Datum::Text(word)) = &argument.expr else {
         return Err(SqlError::syntax("expected a time unit such as SECOND, HOUR or DAY"));
     };

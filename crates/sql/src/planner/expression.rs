@@ -8,6 +8,7 @@ use crate::{
     execute::constant,
     expression::{Expr, Slot, Subquery, SubqueryUse},
     plan::Node,
+    postgres::{self, Coercion},
 };
 use sqlparser::{ast, tokenizer::Span};
 use std::sync::Arc;
@@ -27,6 +28,11 @@ impl<'a> Planner<'a> {
             self.spend(self.scopes.iter().map(|scope| scope.fields.len() + scope.aliases.len()).sum())?;
         }
         let typed = self.nested(1, |planner| match expr {
+            _ if planner.is_postgresql()
+                && let Some(typed) = planner.postgres_expr(expr)? =>
+            {
+                Ok(typed)
+            }
             ast::Expr::Nested(inner) | ast::Expr::Collate { expr: inner, .. } => planner.expr(inner),
             ast::Expr::Value(value) => planner.literal(&value.value),
             ast::Expr::Identifier(name) => planner.name(None, name),
@@ -39,6 +45,7 @@ impl<'a> Planner<'a> {
         });
         typed
             .and_then(|typed| fold_constants(typed, &self.state.budget))
+            .and_then(|typed| self.share_volatile_calls(typed))
             .map_err(|error| error.at(start_of(expr)))
     }
 
@@ -55,7 +62,8 @@ impl<'a> Planner<'a> {
 
     /// Plans an optional WHERE clause as a list of conjuncts.
     pub(super) fn conditions(&mut self, expr: Option<&'a ast::Expr>) -> Result<Vec<Expr>> {
-        Ok(expr.map(|expr| self.condition(expr)).transpose()?.map_or(Vec::new(), Expr::conjuncts))
+        let Some(expr) = expr else { return Ok(Vec::new()) };
+        crate::optimize::with_common_conjuncts(self.condition(expr)?.conjuncts(), &self.state.budget)
     }
 
     pub(super) fn exprs(&mut self, exprs: impl IntoIterator<Item = &'a ast::Expr>) -> Result<Vec<Typed>> {
@@ -93,7 +101,22 @@ impl<'a> Planner<'a> {
         let sql_type = self.state.parameters[slot].sql_type;
         self.spend(self.context.values.map_or(0, |values| values[slot].steps()))?;
         Ok(match self.context.values {
-            Some(values) if sql_type == SqlType::Unknown => Typed::literal(values[slot].clone()),
+            // The elements of an untyped array may differ in type, as in the JSON array `[1, 2.5]`.
+            Some(values)
+                if let (SqlType::Unknown, array @ Datum::Array(_)) = (sql_type, &values[slot])
+                    && self.is_postgresql() =>
+            {
+                Typed::literal(self.cast_literal(array.clone(), SqlType::of(array))?)
+            }
+            Some(values) if sql_type == SqlType::Unknown => self.constant(values[slot].clone()),
+            // The caller has decoded the value, unless it is a string that was passed without a type.
+            Some(values) if self.is_postgresql() => {
+                let from = if let Datum::Text(_) = values[slot] { SqlType::Unknown } else { sql_type };
+                Typed::new(
+                    self.convert(Typed::new(Expr::Literal(values[slot].clone()), from), sql_type)?,
+                    sql_type,
+                )
+            }
             Some(values) => {
                 Typed::new(Expr::Literal(self.cast_literal(values[slot].clone(), sql_type)?), sql_type)
             }
@@ -104,20 +127,32 @@ impl<'a> Planner<'a> {
     /// Resolves a name to a column of the innermost scope that has it, or else to a function that needs no
     /// parentheses.
     pub(super) fn name(&mut self, table: Option<&ast::Ident>, name: &ast::Ident) -> Result<Typed> {
+        if let Some(variable) = self.variable(table, name)? {
+            return Ok(variable);
+        }
+        if self.is_postgresql()
+            && let Some(typed) = self.exact_name(table, name)?
+        {
+            return Ok(typed);
+        }
         for depth in (0..self.scopes.len()).rev() {
-            let scope = &self.scopes[depth];
-            if let Some(field) = find_field(&scope.fields, table, name)? {
+            if let Some(field) = find_field(&self.scopes[depth].fields, table, name)? {
                 return Ok(field.typed());
             }
             let is_match = |(alias, _): &&(String, Typed)| alias.eq_ignore_ascii_case(&name.value);
-            if let Some((_, typed)) = scope
-                .aliases
-                .iter()
-                .find(is_match)
-                .filter(|_| table.is_none() && depth + 1 == self.scopes.len())
+            // PostgreSQL has no output columns in expressions, so there they must not hide outer columns.
+            let alias_depth = if self.is_postgresql() { 0 } else { self.scopes.len() - 1 };
+            if table.is_none()
+                && depth == alias_depth
+                && let Some((_, typed)) = self.scopes[self.scopes.len() - 1].aliases.iter().find(is_match)
             {
                 return self.copy(&typed.clone());
             }
+        }
+        if let (None, [field]) = (table, &self.fields_of(name)[..])
+            && field.whole_row == super::postgres::WholeRow::Scalar
+        {
+            return Ok(field.typed());
         }
         if table.is_none()
             && name.quote_style.is_none()
@@ -154,22 +189,56 @@ impl<'a> Planner<'a> {
     /// Coerces an expression to type `to`. An untyped parameter adopts the type, and a literal is converted
     /// immediately.
     pub(super) fn convert(&mut self, typed: Typed, to: SqlType) -> Result<Expr> {
-        let mut from = typed.sql_type;
-        if let Expr::Slot(slot) = typed.expr
-            && let Some(parameter) = self.state.parameters.get_mut(slot)
-        {
-            if parameter.sql_type == SqlType::Unknown {
-                parameter.sql_type = resolve_unknown(to);
-            }
-            from = parameter.sql_type;
+        if self.is_postgresql() {
+            return self.coerce(typed, to, Coercion::Explicit);
         }
-        if is_no_op_cast(from, to) {
+        if is_no_op_cast(self.infer_parameter(&typed, to), to) {
             return Ok(typed.expr);
         }
-        match typed.expr {
+        self.voltdb_cast(typed.expr, to)
+    }
+
+    pub(super) fn voltdb_cast(&self, expr: Expr, to: SqlType) -> Result<Expr> {
+        match expr {
             Expr::Literal(datum) => self.cast_literal(datum, to).map(Expr::Literal),
             expr => Ok(Expr::Cast(Box::new(expr), to)),
         }
+    }
+
+    /// Returns the type of an expression, after giving it the type `wanted` if it is an untyped parameter.
+    pub(super) fn infer_parameter(&mut self, typed: &Typed, wanted: SqlType) -> SqlType {
+        let (Expr::Slot(slot), SqlType::Unknown) = (&typed.expr, typed.sql_type) else {
+            return typed.sql_type;
+        };
+        let Some(parameter) = self.state.parameters.get_mut(*slot) else { return typed.sql_type };
+        if parameter.sql_type == SqlType::Unknown {
+            parameter.sql_type = resolve_unknown(wanted);
+        }
+        parameter.sql_type
+    }
+
+    /// Returns the type to which all `types` can be converted. `verb` names the operation in error messages.
+    pub(super) fn common_type(
+        &self,
+        types: impl IntoIterator<Item = SqlType>,
+        verb: &str,
+    ) -> Result<SqlType> {
+        let types = Vec::from_iter(types);
+        if self.is_postgresql() {
+            return self.native_common_type(&types).map_or_else(|| postgres::common_type(types), Ok);
+        }
+        types.into_iter().try_fold(SqlType::Unknown, |common, next| {
+            common.common(next).ok_or_else(|| type_error(format!("cannot {verb} {common} with {next}")))
+        })
+    }
+
+    /// Returns the type in which two values are compared.
+    pub(super) fn comparison_type(&self, left: SqlType, right: SqlType) -> Result<SqlType> {
+        if self.is_postgresql() {
+            let compared = postgres::comparison_type(left, right);
+            return compared.or_else(|error| self.native_common_type(&[left, right]).ok_or(error));
+        }
+        self.common_type([left, right], "compare").map(resolve_unknown)
     }
 
     fn cast_literal(&self, datum: Datum, to: SqlType) -> Result<Datum> {
@@ -181,7 +250,7 @@ impl<'a> Planner<'a> {
     /// Coerces the expressions to a common type and returns them with that type. `verb` names the operation
     /// in error messages.
     pub(super) fn unify(&mut self, all: Vec<Typed>, verb: &str) -> Result<(Vec<Expr>, SqlType)> {
-        let common = resolve_unknown(common_type(all.iter().map(|typed| typed.sql_type), verb)?);
+        let common = resolve_unknown(self.common_type(all.iter().map(|typed| typed.sql_type), verb)?);
         let exprs = all.into_iter().map(|typed| self.convert(typed, common));
         Ok((exprs.collect::<Result<_>>()?, common))
     }
@@ -205,11 +274,12 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Result<Arc<Subquery>> {
-        let column = column.map(|expr| (self.slot(), expr));
+        let column = column.map(|expr| (self.slot_for(&expr), expr));
         let slot = column.as_ref().map(|(slot, _)| *slot);
         let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice())?;
-        let outer = node.outer(self.state.parameters.len()).into_iter().collect();
-        Ok(Arc::new(Subquery { node, column: slot, outer, cache: self.cache() }))
+        let outer = Vec::from_iter(node.outer(self.state.parameters.len()));
+        let is_volatile = !outer.is_empty() && node.is_volatile();
+        Ok(Arc::new(Subquery { node, column: slot, outer, is_volatile, cache: self.cache() }))
     }
 
     pub(super) fn subquery_value(&mut self, usage: SubqueryUse, query: &'a ast::Query) -> Result<Typed> {
@@ -217,6 +287,7 @@ impl<'a> Planner<'a> {
         if usage == SubqueryUse::Array && sql_type.element().is_some() {
             return Err(SqlError::unsupported("an array of arrays"));
         }
+        let sql_type = if self.is_postgresql() { resolve_unknown(sql_type) } else { sql_type };
         let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
         Ok(Typed::new(Expr::Subquery(usage, self.subquery(node, Some(expr))?), sql_type))
     }
@@ -247,12 +318,6 @@ pub(super) fn find_field<'f>(
     }
 }
 
-pub(super) fn common_type(mut types: impl Iterator<Item = SqlType>, verb: &str) -> Result<SqlType> {
-    types.try_fold(SqlType::Unknown, |common, next| {
-        common.common(next).ok_or_else(|| type_error(format!("cannot {verb} {common} with {next}")))
-    })
-}
-
 /// Returns whether every value of type `from` is a valid value of type `to` without conversion.
 fn is_no_op_cast(from: SqlType, to: SqlType) -> bool {
     match (from, to) {
@@ -279,15 +344,16 @@ fn parse_number(digits: &str) -> Result<Datum> {
 
 /// Evaluates an expression whose operands are all literals. Errors are deferred to run time, because the
 /// expression may never be evaluated.
-fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
+pub(super) fn fold_constants(typed: Typed, budget: &PlanBudget) -> Result<Typed> {
     let is_small = |datum: &Datum| datum.bytes() <= FOLDED_BYTES_MAX;
-    let is_constant =
-        matches!(typed.expr, Expr::Arithmetic(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_))
-            && typed
-                .expr
-                .operands()
-                .iter()
-                .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
+    let is_constant = matches!(
+        typed.expr,
+        Expr::Arithmetic(..) | Expr::Integer(..) | Expr::Cast(..) | Expr::Call(..) | Expr::Array(_)
+    ) && typed
+        .expr
+        .operands()
+        .iter()
+        .all(|operand| matches!(operand, Expr::Literal(datum) if is_small(datum)));
     match is_constant.then(|| constant(&typed.expr, budget)).transpose()?.flatten().filter(is_small) {
         Some(datum) => budget.hold(datum.bytes()).map(|()| Typed { expr: Expr::Literal(datum), ..typed }),
         None => Ok(typed),

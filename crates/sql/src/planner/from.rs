@@ -1,18 +1,22 @@
 //! Planning of the FROM clause: tables, views, subqueries, functions and joins. The optimizer chooses the
 //! join order later.
 
-use super::{Field, Planner, Relation, call::arguments, expression::find_field, size_of_node, split_name};
+use super::{
+    Conventions, Field, Planner, Relation, call::arguments, expression::find_field, postgres::WholeRow,
+    size_of_node, split_name,
+};
 use crate::{
     ErrorKind, Script, SqlError,
     error::Result,
-    expression::Expr,
+    expression::{Expr, Slot},
     plan::{Access, JoinKind, Load, Node, Placement, Scan, ViewScan},
     system_view::SYSTEM_SCHEMA,
 };
 use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 use tollgate_schema::{
-    catalog::{ColumnDef, CompareOp, QueryView, TableId},
+    catalog::{CompareOp, QueryView, TableId},
+    ddl::Dialect,
     mask::{Mask, has_personal_order},
     suggest::did_you_mean,
 };
@@ -53,6 +57,12 @@ impl<'a> Planner<'a> {
                 JoinOperator::FullOuter(on) => (Outer::Both, on),
                 _ => return Err(SqlError::unsupported("this kind of join")),
             };
+            let is_cross = matches!(join.join_operator, JoinOperator::CrossJoin(_));
+            if self.is_postgresql() && !is_cross && matches!(constraint, JoinConstraint::None) {
+                return Err(SqlError::syntax(
+                    "JOIN requires ON or USING; use CROSS JOIN to combine all rows",
+                ));
+            }
             let right = self.factor(&join.relation, &[preceding, &left.fields].concat())?;
             left = self.join(left, right, outer, constraint)?;
         }
@@ -74,6 +84,16 @@ impl<'a> Planner<'a> {
             JoinConstraint::On(_) | JoinConstraint::None => 0,
         };
         self.spend((left.fields.len() + right.fields.len()) * (64 + searches))?;
+        let tables: BTreeSet<_> = left.fields.iter().map(|field| &field.table).collect();
+        let is_repeated = |field: &&Field| !field.table.is_empty() && tables.contains(&field.table);
+        if let Some(Field { table, .. }) =
+            right.fields.iter().find(is_repeated).filter(|_| self.is_postgresql())
+        {
+            return Err(SqlError::coded("42712", format!("FROM has two tables named {table}; add an alias")));
+        }
+        if outer == Outer::Both {
+            (left, right) = (self.repeatable(left)?, self.repeatable(right)?);
+        }
         let is_in = |field: &Field, others: &[Field]| {
             others.iter().any(|other| !other.is_replaced && other.name == field.name)
         };
@@ -96,31 +116,54 @@ impl<'a> Planner<'a> {
                 CompareOp::Equal,
                 self.comparison_operands(left_field.typed(), right_field.typed())?,
             ));
-            fields.push(match outer {
-                Outer::Neither | Outer::Left => left_field,
-                Outer::Right => right_field,
-                Outer::Both => {
-                    let (field, expr) =
-                        self.coalesce_field(&left_field.name, [left_field.typed(), right_field.typed()])?;
-                    computed.push((field.slot, expr));
-                    field
-                }
-            });
+            fields.push(self.merged_field([left_field, right_field], outer, &mut computed)?);
+        }
+        for (side, nulled_by) in [(&mut left, Outer::Right), (&mut right, Outer::Left)] {
+            for field in side.fields.iter_mut().filter(|_| outer == nulled_by || outer == Outer::Both) {
+                field.whole_row = field.whole_row.max(WholeRow::Nullable);
+            }
         }
         fields.extend(left.fields.into_iter().chain(right.fields));
         if let JoinConstraint::On(on) = constraint {
             conditions = self.with_scope(fields.clone(), |planner| planner.conditions(Some(on)))?;
         }
-        let (left, right) = (left.node, right.node);
+        let node = self.join_nodes(left.node, right.node, outer, conditions)?;
+        Ok(Relation { node: node.project(computed), fields })
+    }
+
+    /// Returns the column that replaces the two columns of a USING join.
+    fn merged_field(
+        &mut self,
+        [left, right]: [Field; 2],
+        outer: Outer,
+        computed: &mut Vec<(Slot, Expr)>,
+    ) -> Result<Field> {
+        let (mut both, sql_type) = self.unify(vec![left.typed(), right.typed()], "compare")?;
+        let prefers_right = outer == Outer::Neither && self.is_postgresql() && left.sql_type != sql_type;
+        let (field, side) = if outer == Outer::Right || prefers_right { (right, 1) } else { (left, 0) };
+        let expr = match outer {
+            Outer::Both => Expr::Coalesce(both),
+            _ if !self.is_postgresql() || field.sql_type == sql_type => return Ok(field),
+            _ => both.swap_remove(side),
+        };
+        let slot = if let Expr::Slot(slot) = expr { slot } else { self.slot() };
+        computed.extend((expr != Expr::Slot(slot)).then_some((slot, expr)));
+        Ok(Field::new(field.name, slot, sql_type))
+    }
+
+    fn join_nodes(&mut self, left: Node, right: Node, outer: Outer, conditions: Vec<Expr>) -> Result<Node> {
         if matches!(outer, Outer::Right | Outer::Both) && !right.outer(0).is_disjoint(&left.written()) {
             return Err(SqlError::syntax(
                 "the right side of a RIGHT or FULL JOIN cannot reference the left side",
             ));
         }
-        let node = match outer {
+        Ok(match outer {
             Outer::Neither => left.join(JoinKind::Inner, right, conditions),
             Outer::Left => left.join(JoinKind::Left, right, conditions),
             Outer::Right => right.join(JoinKind::Left, left, conditions),
+            Outer::Both if conditions.iter().any(Expr::is_volatile) => {
+                return Err(SqlError::unsupported("a volatile function in the condition of a FULL JOIN"));
+            }
             Outer::Both => {
                 let unmatched_right = right.clone().join(JoinKind::Anti, left.clone(), conditions.clone());
                 // Both sides are read twice.
@@ -128,8 +171,7 @@ impl<'a> Planner<'a> {
                 self.grow(size_of_node(&unmatched_right))?;
                 Node::Union { inputs: vec![left.join(JoinKind::Left, right, conditions), unmatched_right] }
             }
-        };
-        Ok(Relation { node: node.project(computed), fields })
+        })
     }
 
     fn factor(&mut self, factor: &'a TableFactor, preceding: &[Field]) -> Result<Relation> {
@@ -140,12 +182,15 @@ impl<'a> Planner<'a> {
                 alias,
                 args: None,
                 version: None,
-                sample: None,
+                sample,
                 with_hints,
                 partitions,
                 ..
-            } if with_hints.is_empty() && partitions.is_empty() => (self.table(name)?, alias),
-            TableFactor::Table { name, alias, args: Some(list), with_ordinality, .. } => (
+            } if with_hints.is_empty() && partitions.is_empty() => {
+                let table = self.table(name)?;
+                (self.sampled(table, sample.as_ref())?, alias)
+            }
+            TableFactor::Table { name, alias, args: Some(list), with_ordinality, sample: None, .. } => (
                 self.function(
                     &split_name(name)?.1.value,
                     arguments(&list.args)?,
@@ -196,6 +241,9 @@ impl<'a> Planner<'a> {
     ) -> Result<Relation> {
         let Some(alias) = alias else { return Ok(relation) };
         relation.fields.retain(|field| !field.is_replaced);
+        if alias.columns.iter().any(|column| column.data_type.is_some()) {
+            return Err(SqlError::unsupported("a type in a column alias").at(alias.name.span));
+        }
         if alias.columns.len() > relation.fields.len() {
             let message = format!(
                 "table {} has only {} columns, but more column aliases were specified",
@@ -205,7 +253,12 @@ impl<'a> Planner<'a> {
             return Err(SqlError::syntax(message).at(alias.name.span));
         }
         let table = self.name_of(&alias.name)?;
-        relation.fields.iter_mut().for_each(|field| field.table = table.clone());
+        for field in &mut relation.fields {
+            field.table = table.clone();
+            if self.is_postgresql() {
+                field.sql_type = super::resolve_unknown(field.sql_type);
+            }
+        }
         for (field, column) in relation.fields.iter_mut().zip(&alias.columns) {
             field.name = self.name_of(&column.name)?;
         }
@@ -213,7 +266,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans a function call in FROM. A scalar function produces one row. A single output column is named
-    /// after the table alias.
+    /// after the table alias, unless the function names it.
     fn function(
         &mut self,
         name: &str,
@@ -224,8 +277,16 @@ impl<'a> Planner<'a> {
     ) -> Result<Relation> {
         let name = name.to_ascii_lowercase();
         let mut arguments = self.with_scope(preceding.to_vec(), |planner| planner.exprs(ast_arguments))?;
-        let mut relation = match self.table_function(&name, &mut arguments, with_ordinality)? {
+        let rows = match arguments.len() {
+            2.. if name == "unnest" => self.unnest_all(&arguments, with_ordinality)?,
+            _ => self.table_function(&name, &mut arguments, with_ordinality)?,
+        };
+        let mut relation = match rows {
             Some(relation) => relation,
+            None if with_ordinality => {
+                self.apply(&name, arguments)?;
+                return Err(SqlError::unsupported("WITH ORDINALITY on a scalar function"));
+            }
             None => {
                 let (value, slot) = (self.apply(&name, arguments)?, self.slot());
                 let fields = vec![Field::new(self.fold_case(&name), slot, value.sql_type)];
@@ -233,10 +294,30 @@ impl<'a> Planner<'a> {
             }
         };
         relation.fields.iter_mut().for_each(|field| field.table = name.clone());
-        if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(with_ordinality)) {
+        if let ([field], true) = (&mut relation.fields[..], self.is_postgresql()) {
+            field.whole_row = WholeRow::Scalar;
+        }
+        if let Some(alias) = alias.filter(|_| relation.fields.len() == 1 + usize::from(with_ordinality))
+            && relation.fields[0].name.eq_ignore_ascii_case(&name)
+        {
             relation.fields[0].name = self.name_of(&alias.name)?;
         }
         Ok(relation)
+    }
+
+    /// Plans `UNNEST(a, b, …)`, which has one column per array.
+    fn unnest_all(&mut self, arrays: &[super::Typed], with_ordinality: bool) -> Result<Option<Relation>> {
+        self.count_joins(arrays.len())?;
+        let (mut functions, mut fields) = (Vec::new(), Vec::new());
+        for (array, number) in arrays.iter().zip(1..) {
+            let is_numbered = with_ordinality && number == arrays.len();
+            let Some(column) = self.table_function("unnest", &mut vec![array.clone()], is_numbered)? else {
+                return Ok(None);
+            };
+            functions.push(column.node);
+            fields.extend(column.fields);
+        }
+        Ok(Some(Relation { node: super::select::join_table_functions(Node::unit(), functions), fields }))
     }
 
     /// Resolves a table name, searching CTEs first, then user tables and views, then the extension's tables.
@@ -259,10 +340,7 @@ impl<'a> Planner<'a> {
         let extension_table =
             || self.context.extension?.table(schema.as_deref(), &last.value.to_ascii_lowercase());
         let mut relation = match (self.find_table(name), view) {
-            (Ok(table), _) => {
-                let (scan, fields) = self.scan(table);
-                Relation { node: Node::Scan(Box::new(scan)), fields }
-            }
+            (Ok(table), _) => self.stored_relation(table)?,
             (Err(_), Some(view)) => {
                 self.query_view(view).map_err(|error| SqlError { position: None, ..error }.at(last.span))?
             }
@@ -348,18 +426,7 @@ impl<'a> Planner<'a> {
     pub(super) fn scan(&mut self, id: TableId) -> (Scan, Vec<Field>) {
         let catalog = self.context.catalog;
         let (table, first) = (catalog.table(id), self.state.frame.slots);
-        let load = |(column, location): (&ColumnDef, &_)| Load {
-            slot: self.slot(),
-            location: *location,
-            column_type: column.column_type,
-        };
-        let columns: Arc<[Load]> = table.columns.iter().zip(&table.layout.slots).map(load).collect();
-        let fields = table.visible().iter().zip(&*columns).map(|(column, load)| Field {
-            table: self.fold_case(&table.name),
-            declared: Some(column.column_type),
-            ..Field::new(self.fold_case(&column.name), load.slot, column.column_type.into())
-        });
-        let fields = fields.collect();
+        let (columns, fields) = self.table_columns(table);
         let placement = match table.partition_column {
             _ if catalog.is_replicated(id) => Placement::Replicated,
             None if table.is_view() => Placement::PartialGroups,
@@ -371,7 +438,7 @@ impl<'a> Planner<'a> {
             Scan {
                 table: id,
                 first,
-                columns,
+                columns: columns.into(),
                 mask,
                 hides_order: self.context.masks_personal && has_personal_order(catalog, id),
                 placement,
@@ -392,7 +459,12 @@ impl<'a> Planner<'a> {
     pub(super) fn query_view(&mut self, view: &QueryView) -> Result<Relation> {
         let in_view =
             |error: SqlError| SqlError { message: format!("view {}: {}", view.name, error.message), ..error };
-        let script = Script::parse(&view.sql, &self.state.budget)
+        // A view keeps the conventions that it was created with, so that all clients get the same rows.
+        let conventions = match view.dialect {
+            Dialect::VoltDb => Conventions::VoltDb,
+            Dialect::PostgreSql => Conventions::PostgreSql,
+        };
+        let script = Script::parse_as(&view.sql, conventions, &self.state.budget)
             .map_err(in_view)?
             .filter(|script| script.parameters == 0);
         let Some((script, [crate::script::Syntax { tree: ast::Statement::Query(query), .. }])) =
@@ -400,12 +472,11 @@ impl<'a> Planner<'a> {
         else {
             return Err(in_view(SqlError::syntax("expected one query without parameters")));
         };
-        // Views always use VoltDB conventions so that all clients get the same rows. Only the case of column
-        // names differs.
         let context =
-            super::PlanContext { conventions: super::Conventions::VoltDb, extension: None, ..*self.context };
+            super::PlanContext { conventions, has_native_types: false, extension: None, ..*self.context };
         let mut planner = Planner::new(&context, std::mem::take(&mut self.state));
         let relation = script.with_stack(|| planner.query(query));
+        let relation = relation.and_then(|relation| planner.for_reader(relation, self.context.conventions));
         self.state = planner.state;
         let mut relation = relation.map_err(in_view)?;
         if !view.columns.is_empty() && view.columns.len() != relation.fields.len() {
@@ -414,8 +485,15 @@ impl<'a> Planner<'a> {
                 "{named} column names are specified, but the query returns {selected} columns"
             ))));
         }
+        let mut names = std::collections::BTreeSet::new();
         for (position, field) in relation.fields.iter_mut().enumerate() {
-            field.name = self.fold_case(view.columns.get(position).unwrap_or(&field.name));
+            if !(self.is_postgresql() && view.dialect == Dialect::PostgreSql && view.columns.is_empty()) {
+                field.name = self.fold_case(view.columns.get(position).unwrap_or(&field.name));
+            }
+            if view.dialect == Dialect::PostgreSql && !names.insert(field.name.clone()) {
+                let message = format!("column {} is specified more than once; add an alias", field.name);
+                return Err(in_view(SqlError::syntax(message)));
+            }
         }
         Ok(relation)
     }

@@ -2,13 +2,25 @@
 //! and inferring parameter types. Access paths and join order are left to the optimizer.
 
 mod aggregate;
+mod aggregate_types;
 mod call;
+mod columns;
 mod expression;
 mod from;
+mod grouping;
 mod operator;
+mod postgres;
+pub(crate) mod procedure_call;
 mod query;
 mod select;
+mod variables;
+mod volatile;
+mod window;
 mod write;
+
+pub(crate) use columns::{CheckPlan, plan_check};
+
+pub(crate) use variables::plan_embedded;
 
 use crate::{
     Column, Datum, ErrorKind, Extension, PlanBudget, Query, Script, SqlError, SqlType, Write,
@@ -24,7 +36,7 @@ use crate::{
 use sqlparser::ast;
 use tollgate_schema::{
     catalog::{Catalog, QueryView},
-    types::Type,
+    refinement::DeclaredType,
 };
 
 /// The approximate memory for one expression or column of a plan.
@@ -43,6 +55,11 @@ pub struct PlanContext<'a> {
     /// Whether personal columns are masked when read.
     pub masks_personal: bool,
     pub conventions: Conventions,
+    /// Whether PostgreSQL conventions keep VoltDB's result types and implicit casts, as the HTTP API does.
+    /// Requires the time zone UTC.
+    pub has_native_types: bool,
+    /// The session time zone, which only PostgreSQL conventions use.
+    pub time_zone: &'a crate::postgres::TimeZone,
     pub extension: Option<&'a dyn Extension>,
     /// The system views. A query that reads one can run only on `Partitions::Snapshots`.
     pub system_views: &'a [std::sync::Arc<dyn crate::system_view::SystemView>],
@@ -61,6 +78,8 @@ impl<'a> PlanContext<'a> {
             has_indexes: true,
             masks_personal: false,
             conventions,
+            has_native_types: false,
+            time_zone: &crate::postgres::UTC,
             extension: None,
             system_views: &[],
             types: &[],
@@ -113,16 +132,7 @@ pub struct Parameter {
 /// Fails if a statement is invalid, is unsupported or exceeds a limit, or if the number of parameter values
 /// is wrong.
 pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
-    if let Some(values) = context.values.filter(|values| values.len() != script.parameters) {
-        let (expected, given) = (script.parameters, values.len());
-        return Err(SqlError::syntax(format!(
-            "wrong number of parameters: expected {expected}, got {given}"
-        )));
-    }
-    let parameter =
-        |at: usize| Parameter { sql_type: context.types.get(at).copied().unwrap_or_default(), column: None };
-    let (mut parameters, mut statements, mut size) =
-        ((0..script.parameters).map(parameter).collect::<Vec<_>>(), Vec::new(), 0);
+    let (mut parameters, mut statements, mut size) = (declared_parameters(script, context)?, Vec::new(), 0);
     for syntax in &script.statements {
         let frame = Frame { slots: parameters.len(), caches: 0 };
         let mut planner = Planner::new(
@@ -138,6 +148,19 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
     }
     parameters.iter_mut().for_each(|parameter| parameter.sql_type = resolve_unknown(parameter.sql_type));
     Ok(Plans { statements, parameters })
+}
+
+/// Returns the script's parameters with the types that the caller has specified.
+fn declared_parameters(script: &Script, context: &PlanContext<'_>) -> Result<Vec<Parameter>> {
+    if let Some(values) = context.values.filter(|values| values.len() != script.parameters) {
+        let (expected, given) = (script.parameters, values.len());
+        return Err(SqlError::syntax(format!(
+            "wrong number of parameters: expected {expected}, got {given}"
+        )));
+    }
+    let parameter =
+        |at: usize| Parameter { sql_type: context.types.get(at).copied().unwrap_or_default(), column: None };
+    Ok((0..script.parameters).map(parameter).collect())
 }
 
 /// Returns the columns of a non-materialized view.
@@ -172,6 +195,8 @@ struct Planner<'a> {
     named_queries: Vec<query::NamedQuery<'a>>,
     /// Target column types for the next SELECT, if it feeds an INSERT.
     insert_types: Vec<SqlType>,
+    /// The variables of the enclosing procedure, one for each parameter.
+    variables: &'a [crate::embedded::Variable],
 }
 
 /// State shared by all parts of a statement, including expanded views.
@@ -184,6 +209,12 @@ struct State {
     relations: usize,
     joins: usize,
     depth: usize,
+    volatile_calls: usize,
+    /// The slots that hold a sum of BIGINT values, if the context has native types.
+    sums: crate::expression::Slots,
+    /// Whether pre-aggregation is disabled, because EXPLAIN ANALYZE would reveal the number of distinct
+    /// masked values.
+    hides_groups: bool,
 }
 
 #[derive(Default)]
@@ -191,6 +222,10 @@ struct Scope<'a> {
     fields: Vec<Field>,
     /// Output columns, which clauses after the SELECT list may reference.
     aliases: Vec<(String, Typed)>,
+    /// The expressions of the select list, with their indexes in `aliases`.
+    items: Vec<(&'a ast::Expr, usize)>,
+    /// The slots and arguments of the GROUPING calls.
+    groupings: Vec<(Slot, Vec<Expr>)>,
     /// Aggregate calls found so far, or `None` where they are not allowed. The next two fields work the same
     /// way.
     aggregates: Option<Vec<(Slot, Aggregate)>>,
@@ -207,14 +242,16 @@ struct Field {
     name: String,
     slot: Slot,
     sql_type: SqlType,
-    declared: Option<Type>,
+    declared: Option<DeclaredType>,
     /// Whether a merged USING column hides this one, so that only a qualified name finds it.
     is_replaced: bool,
+    whole_row: postgres::WholeRow,
 }
 
 impl Field {
     fn new(name: String, slot: Slot, sql_type: SqlType) -> Field {
-        Field { table: String::new(), name, slot, sql_type, declared: None, is_replaced: false }
+        let whole_row = postgres::WholeRow::Record;
+        Field { table: String::new(), name, slot, sql_type, declared: None, is_replaced: false, whole_row }
     }
 
     fn typed(&self) -> Typed {
@@ -239,7 +276,7 @@ struct Typed {
     expr: Expr,
     sql_type: SqlType,
     /// See [`Column::declared`].
-    declared: Option<Type>,
+    declared: Option<DeclaredType>,
 }
 
 impl Typed {
@@ -267,20 +304,36 @@ fn type_error(message: String) -> SqlError {
 
 impl<'a> Planner<'a> {
     fn new(context: &'a PlanContext<'a>, state: State) -> Planner<'a> {
-        Planner { context, state, scopes: Vec::new(), named_queries: Vec::new(), insert_types: Vec::new() }
+        Planner {
+            context,
+            state,
+            scopes: Vec::new(),
+            named_queries: Vec::new(),
+            insert_types: Vec::new(),
+            variables: &[],
+        }
     }
 
     fn statement(&mut self, syntax: &'a Syntax) -> Result<Statement> {
         let catalog = self.context.catalog;
         let heading = if self.is_postgresql() { "QUERY PLAN" } else { "EXECUTION_PLAN" };
+        if let ast::Statement::Call(_) = syntax.tree {
+            return Err(procedure_call::not_alone());
+        }
         let ast::Statement::Query(query) = &syntax.tree else {
             let write = self.write(syntax)?;
             if !syntax.is_explanation {
                 return Ok(Statement::Write(write));
             }
+            if syntax.analysis.is_some() {
+                let message =
+                    "EXPLAIN ANALYZE supports only queries; use EXPLAIN, or analyze a SELECT of the rows";
+                return Err(SqlError::new(ErrorKind::Unsupported, message));
+            }
             let query = Query::new(Node::unit(), self.state.frame, Vec::new(), Vec::new());
             return Ok(Statement::Query(query.with_explanation(heading, explain::write(&write, catalog))));
         };
+        self.state.hides_groups = syntax.analysis.is_some() && self.context.masks_personal;
         let relation = self.query(query)?;
         let Relation { node, fields } = self.output(relation)?;
         let slots: Vec<Slot> = fields.iter().map(|field| field.slot).collect();
@@ -289,7 +342,7 @@ impl<'a> Planner<'a> {
         let explanation = syntax.is_explanation.then(|| explain::query(&node, catalog));
         let query = Query::new(node, self.state.frame, fields.iter().map(Field::column).collect(), slots);
         Ok(Statement::Query(match explanation {
-            Some(lines) => query.with_explanation(heading, lines),
+            Some(lines) => query.with_explanation(heading, lines).with_analysis(syntax.analysis),
             None => query,
         }))
     }
@@ -310,9 +363,16 @@ impl<'a> Planner<'a> {
     }
 
     fn optimizer(&mut self) -> Optimizer<'_> {
-        let (PlanContext { catalog, has_indexes, .. }, State { parameters, frame, .. }) =
+        let (PlanContext { catalog, has_indexes, time_zone, .. }, State { parameters, frame, .. }) =
             (*self.context, &mut self.state);
-        Optimizer { catalog, has_indexes, parameters: parameters.len(), caches: &mut frame.caches }
+        Optimizer {
+            catalog,
+            time_zone,
+            has_indexes,
+            parameters: parameters.len(),
+            caches: &mut frame.caches,
+            slots: &mut frame.slots,
+        }
     }
 
     /// Optimizes a query or subquery. `needed` lists the output slots that will be read.
@@ -323,7 +383,9 @@ impl<'a> Planner<'a> {
             if node.outer(self.state.parameters.len()).is_empty() { Runs::Once } else { Runs::Repeatedly };
         let mut node = self.optimizer().optimize(node, Vec::new(), runs);
         node.prune(&mut needed.iter().copied().collect());
-        self.optimizer().summarize(&mut node);
+        if !self.state.hides_groups {
+            self.optimizer().summarize(&mut node);
+        }
         Ok(node)
     }
 
@@ -414,7 +476,7 @@ impl<'a> Planner<'a> {
 
 /// Returns the number of nodes in an expression, including its subqueries. Clones of an expression share
 /// their subqueries, but each clone counts them in full, because traversals visit them once per clone.
-fn size_of_expr(expr: &Expr) -> usize {
+pub(crate) fn size_of_expr(expr: &Expr) -> usize {
     let mut size = 0;
     expr.visit(&mut |expr| {
         size += 1 + match expr {

@@ -1,11 +1,7 @@
 //! Planning of operators and keyword constructs such as CASE, CAST and BETWEEN. They are lowered to a small
 //! set of `Expr` variants and function calls.
 
-use super::{
-    Planner, Relation, Typed,
-    expression::{common_type, start_of},
-    resolve_unknown, size_of_node, type_error,
-};
+use super::{Planner, Relation, Typed, expression::start_of, size_of_node, type_error};
 use crate::{
     Datum, Function, Interval, SqlError, SqlType,
     cast::cast_to_column,
@@ -123,11 +119,8 @@ impl<'a> Planner<'a> {
             return self.compare_rows(op, left, right).map(Typed::boolean);
         }
         let (left_value, right_value) = (self.expr(left)?, self.expr(right)?);
-        let symbol = match op {
-            Op::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
-            other => other.to_string(),
-        };
-        self.binary_by_symbol(&symbol, left_value, right_value).map_err(|error| error.at(start_of(right)))
+        self.binary_by_symbol(&symbol_of(op), left_value, right_value)
+            .map_err(|error| error.at(start_of(right)))
     }
 
     fn binary_by_symbol(&mut self, symbol: &str, left: Typed, right: Typed) -> Result<Typed> {
@@ -136,11 +129,7 @@ impl<'a> Planner<'a> {
         }
         let (plain, is_negated) = (symbol.trim_start_matches('!'), symbol.starts_with('!'));
         let name = match plain {
-            "+" => return self.arithmetic(ArithmeticOp::Add, left, right),
-            "-" => return self.arithmetic(ArithmeticOp::Subtract, left, right),
-            "*" => return self.arithmetic(ArithmeticOp::Multiply, left, right),
-            "/" => return self.arithmetic(ArithmeticOp::Divide, left, right),
-            "%" => return self.arithmetic(ArithmeticOp::Remainder, left, right),
+            _ if let Some(op) = arithmetic_op(plain) => return self.arithmetic(op, left, right),
             "~" | "~*" => {
                 let flags = Typed::literal(if plain == "~" { "" } else { "i" });
                 return Ok(Typed::boolean(
@@ -178,12 +167,17 @@ impl<'a> Planner<'a> {
                 self.name_parameter(other, &field.name.clone());
             }
         }
-        let (both, _) = self.unify(vec![left, right], "compare")?;
-        Ok(both.into_boxed_slice().try_into().expect("`unify` preserves the number of operands"))
+        let common = self.comparison_type(left.sql_type, right.sql_type)?;
+        Ok(Box::new([self.convert(left, common)?, self.convert(right, common)?]))
     }
 
     /// Expands a row comparison. For example, `(a, b) < (c, d)` becomes `a < c OR a = c AND b < d`.
-    fn compare_rows(&mut self, op: CompareOp, left: Vec<Typed>, right: Vec<Typed>) -> Result<Expr> {
+    pub(super) fn compare_rows(
+        &mut self,
+        op: CompareOp,
+        left: Vec<Typed>,
+        right: Vec<Typed>,
+    ) -> Result<Expr> {
         if left.len() != right.len() {
             return Err(SqlError::syntax(format!(
                 "cannot compare a row of {} values with a row of {}",
@@ -234,7 +228,7 @@ impl<'a> Planner<'a> {
         let result = match (types.0, op, types.1) {
             (left, _, right) if left.is_number() && right.is_number() => left.max(right).max(BigInt),
             (Date, Add | Subtract, days) if days.is_integer() => {
-                let day = Expr::Literal(Datum::Interval(Interval { months: 0, micros: MICROS_PER_DAY }));
+                let day = Expr::Literal(Datum::Interval(Interval::from_micros(MICROS_PER_DAY)));
                 sides[1] =
                     Expr::Arithmetic(Multiply, Box::new([day, std::mem::replace(&mut sides[1], Expr::NULL)]));
                 Date
@@ -255,7 +249,7 @@ impl<'a> Planner<'a> {
         Ok(Typed::new(Expr::Arithmetic(op, sides), result))
     }
 
-    fn between(&mut self, value: &'a E, low: &'a E, high: &'a E) -> Result<Expr> {
+    pub(super) fn between(&mut self, value: &'a E, low: &'a E, high: &'a E) -> Result<Expr> {
         let (value, low, high) = (self.expr(value)?, self.expr(low)?, self.expr(high)?);
         let value_copy = self.copy(&value)?;
         let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
@@ -287,7 +281,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans `all[0] IN (all[1], …)`, converting all operands to their common type.
-    fn membership(&mut self, all: Vec<Typed>) -> Result<Expr> {
+    pub(super) fn membership(&mut self, all: Vec<Typed>) -> Result<Expr> {
         let (mut list, _) = self.unify(all, "compare")?;
         let value = list.remove(0);
         let literal = |expr: &Expr| if let Expr::Literal(datum) = expr { Some(datum.clone()) } else { None };
@@ -309,7 +303,11 @@ impl<'a> Planner<'a> {
             return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))?));
         };
         // The result is true if any row is equal, NULL if any comparison is unknown, and false otherwise.
-        let (values, Relation { node, fields }) = (self.exprs(values)?, self.query(query)?);
+        let (values, relation) = (self.exprs(values)?, self.query(query)?);
+        if values.iter().any(|value| value.expr.is_volatile()) {
+            return Err(SqlError::unsupported("a volatile function in a row before IN (SELECT …)"));
+        }
+        let Relation { node, fields } = self.repeatable(relation)?;
         let equal =
             self.compare_rows(CompareOp::Equal, values, fields.iter().map(super::Field::typed).collect())?;
         self.grow(size_of_node(&node) + super::size_of_expr(&equal))?;
@@ -338,14 +336,14 @@ impl<'a> Planner<'a> {
             array.sql_type.element().or((array.sql_type == SqlType::Unknown).then_some(SqlType::Unknown));
         let element =
             element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
-        let common = resolve_unknown(common_type([value.sql_type, element].into_iter(), "compare")?);
+        let common = self.comparison_type(value.sql_type, element)?;
         Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
     }
 
     fn like(&mut self, name: &str, mut arguments: Vec<Typed>, escape: Option<&ast::Value>) -> Result<Expr> {
         arguments.push(match escape {
             Some(escape) => self.literal(escape)?,
-            None => Typed::literal(if self.is_postgresql() { "\\" } else { "" }),
+            None => Typed::literal(""),
         });
         Ok(self.apply(name, arguments)?.expr)
     }
@@ -356,7 +354,12 @@ impl<'a> Planner<'a> {
         branches: &'a [ast::CaseWhen],
         otherwise: Option<&'a E>,
     ) -> Result<Typed> {
-        let operand = operand.map(|operand| self.expr(operand)).transpose()?;
+        let operand = match operand.map(|operand| self.expr(operand)).transpose()? {
+            Some(untyped) if untyped.sql_type == SqlType::Unknown && self.is_postgresql() => {
+                Some(Typed::new(self.convert(untyped, SqlType::Text)?, SqlType::Text))
+            }
+            other => other,
+        };
         let (mut conditions, mut values) = (Vec::new(), Vec::new());
         for ast::CaseWhen { condition, result } in branches {
             conditions.push(match &operand {
@@ -375,7 +378,11 @@ impl<'a> Planner<'a> {
     /// Builds a CASE expression. An extra element in `values` is the ELSE result, which defaults to NULL.
     pub(super) fn build_case(&mut self, conditions: Vec<Expr>, mut values: Vec<Typed>) -> Result<Typed> {
         values.resize(conditions.len() + 1, Typed::literal(Datum::Null));
-        let (values, sql_type) = self.unify(values, "combine")?;
+        // Among types that convert to each other, PostgreSQL prefers that of the ELSE result.
+        let rotation = usize::from(self.is_postgresql());
+        values.rotate_right(rotation);
+        let (mut values, sql_type) = self.unify(values, "combine")?;
+        values.rotate_left(rotation);
         let mut values = values.into_iter();
         let mut parts: Vec<Expr> =
             conditions.into_iter().zip(&mut values).flat_map(<[Expr; 2]>::from).collect();
@@ -445,7 +452,7 @@ fn sized_type(to: SqlType, length: &str) -> Option<Type> {
 }
 
 /// Flattens `a op b op c …` into its operands. It uses a loop because long chains produce very deep trees.
-fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
+pub(super) fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
     let mut operands = Vec::new();
     while let E::BinaryOp { left, op: next, right } = expr
         && next == op
@@ -458,7 +465,25 @@ fn chain<'e>(mut expr: &'e E, op: &Op) -> Vec<&'e E> {
     operands
 }
 
-fn comparison_of(symbol: &str) -> Option<CompareOp> {
+pub(super) fn symbol_of(op: &Op) -> String {
+    match op {
+        Op::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
+        other => other.to_string(),
+    }
+}
+
+pub(super) fn arithmetic_op(symbol: &str) -> Option<ArithmeticOp> {
+    Some(match symbol {
+        "+" => ArithmeticOp::Add,
+        "-" => ArithmeticOp::Subtract,
+        "*" => ArithmeticOp::Multiply,
+        "/" => ArithmeticOp::Divide,
+        "%" => ArithmeticOp::Remainder,
+        _ => return None,
+    })
+}
+
+pub(super) fn comparison_of(symbol: &str) -> Option<CompareOp> {
     Some(match symbol {
         "=" => CompareOp::Equal,
         "<>" => CompareOp::NotEqual,

@@ -1,17 +1,15 @@
 //! Planning of query-level constructs: WITH, set operations, VALUES, ORDER BY and LIMIT.
 
-use super::{
-    Field, Planner, Relation, Typed,
-    expression::{common_type, start_of},
-    resolve_unknown,
-};
+use super::{Field, Planner, Relation, expression::start_of, resolve_unknown};
 use crate::{
     Datum, SqlError, SqlType,
     error::Result,
     expression::{Expr, Slot},
-    plan::{Node, SortKey, WorkTable},
+    plan::{Node, SortKey, Window, WindowFrame, WindowFunction, WorkTable},
+    postgres::Coercion,
 };
 use sqlparser::ast::{self, SetExpr, SetOperator, SetQuantifier};
+use tollgate_schema::{catalog::CompareOp, value::ArithmeticOp};
 
 /// A common table expression (CTE). Like a view, it is expanded at every reference.
 pub(super) struct NamedQuery<'a> {
@@ -22,6 +20,8 @@ pub(super) struct NamedQuery<'a> {
     /// The work table, its columns and whether it has been referenced. Set only while the recursive term is
     /// planned.
     work_table: Option<(WorkTable, Vec<Field>, bool)>,
+    /// The cache through which the references to a volatile CTE share its rows.
+    cache: Option<usize>,
 }
 
 /// ORDER BY, OFFSET and LIMIT.
@@ -29,16 +29,29 @@ pub(super) struct OrderAndLimit<'a> {
     pub(super) order: &'a [ast::OrderByExpr],
     offset: Expr,
     pub(super) limit: Expr,
+    /// The slot for the rank of each row, if the limit is WITH TIES.
+    pub(super) rank: Option<Slot>,
 }
 
 impl Default for OrderAndLimit<'_> {
     fn default() -> Self {
-        OrderAndLimit { order: &[], offset: Expr::NULL, limit: Expr::NULL }
+        OrderAndLimit { order: &[], offset: Expr::NULL, limit: Expr::NULL, rank: None }
     }
 }
 
 impl OrderAndLimit<'_> {
     pub(super) fn sort(self, node: Node, keys: Vec<SortKey>) -> Node {
+        if let Some(slot) = self.rank {
+            let (arguments, partition, carried) = Default::default();
+            let (function, frame) = (WindowFunction::Rank, WindowFrame::default());
+            let window = Box::new(Window { slot, function, arguments, partition, order: keys, frame });
+            let skipped = Expr::Coalesce(vec![self.offset.clone(), Expr::Literal(0.into())]);
+            let rank = Expr::Arithmetic(ArithmeticOp::Subtract, Box::new([Expr::Slot(slot), skipped]));
+            let is_within_limit = |row| Expr::compare(CompareOp::LessOrEqual, row, self.limit.clone());
+            let conditions = [Expr::Literal(1.into()), rank].map(is_within_limit);
+            let node = Node::Window { input: Box::new(node), window, carried }.filter(conditions.into());
+            return OrderAndLimit { offset: self.offset, ..OrderAndLimit::default() }.sort(node, Vec::new());
+        }
         if keys.is_empty() && self.offset == Expr::NULL && self.limit == Expr::NULL {
             return node;
         }
@@ -57,15 +70,26 @@ impl<'a> Planner<'a> {
         self.query_as(query, None)
     }
 
+    /// Brings the queries of a WITH clause into scope.
+    pub(super) fn add_named_queries(&mut self, with: Option<&'a ast::With>) -> Result<()> {
+        let (Some(with), scopes) = (with, self.scopes.len()) else { return Ok(()) };
+        self.check_named_queries(with)?;
+        let named = |definition| NamedQuery {
+            definition,
+            may_recurse: with.recursive,
+            scopes,
+            work_table: None,
+            cache: None,
+        };
+        self.named_queries.extend(with.cte_tables.iter().map(named));
+        Ok(())
+    }
+
     /// Plans a query. If it is the body of a recursive CTE, `recursion` is that CTE's index.
     fn query_as(&mut self, query: &'a ast::Query, recursion: Option<usize>) -> Result<Relation> {
         self.count_relation()?;
-        let (known, scopes) = (self.named_queries.len(), self.scopes.len());
-        if let Some(with) = &query.with {
-            let named =
-                |definition| NamedQuery { definition, may_recurse: with.recursive, scopes, work_table: None };
-            self.named_queries.extend(with.cte_tables.iter().map(named));
-        }
+        let known = self.named_queries.len();
+        self.add_named_queries(query.with.as_ref())?;
         let order_and_limit = self.order_and_limit(query)?;
         let relation = self.nested(4, |planner| match (&*query.body, recursion) {
             (SetExpr::Select(select), _) => planner.select(select, order_and_limit),
@@ -82,11 +106,38 @@ impl<'a> Planner<'a> {
         relation
     }
 
+    /// Checks what would go unnoticed in a CTE that is never referenced.
+    fn check_named_queries(&self, with: &ast::With) -> Result<()> {
+        let mut names = std::collections::BTreeSet::new();
+        for ast::Cte { alias: ast::TableAlias { name, .. }, query, from, .. } in &with.cte_tables {
+            use SetExpr::{Query, Select, SetOperation, Values};
+            self.spend(64)?;
+            if from.is_some()
+                || !matches!(*query.body, Select(_) | Query(_) | SetOperation { .. } | Values(_))
+            {
+                return Err(SqlError::unsupported("a data-modifying statement inside a query"));
+            }
+            // An earlier CTE would read the table, whereas in PostgreSQL it reads this CTE.
+            let catalog = self.context.catalog;
+            let is_table = catalog.find(&name.value).is_some() || catalog.query_view(&name.value).is_some();
+            if is_table && with.recursive && !names.is_empty() && self.is_postgresql() {
+                return Err(SqlError::unsupported(format_args!("hiding table {name} in WITH RECURSIVE")));
+            }
+            if !names.insert(name.value.to_ascii_lowercase()) && self.is_postgresql() {
+                return Err(SqlError::syntax(format!("WITH defines {name} more than once")).at(name.span));
+            }
+        }
+        Ok(())
+    }
+
     fn order_and_limit(&mut self, query: &'a ast::Query) -> Result<OrderAndLimit<'a>> {
         let has_unsupported_clause =
             !query.locks.is_empty() || query.for_clause.is_some() || query.settings.is_some();
         if has_unsupported_clause || query.format_clause.is_some() || !query.pipe_operators.is_empty() {
             return Err(SqlError::unsupported("a query with FOR, SETTINGS, FORMAT or a pipe"));
+        }
+        if query.order_by.as_ref().is_some_and(|order| order.interpolate.is_some()) {
+            return Err(SqlError::unsupported("INTERPOLATE"));
         }
         let order = match query.order_by.as_ref().map(|order| &order.kind) {
             Some(ast::OrderByKind::Expressions(keys)) => &keys[..],
@@ -102,14 +153,21 @@ impl<'a> Planner<'a> {
             None => (None, None),
         };
         let limit = match &query.fetch {
-            Some(fetch) if fetch.percent || fetch.with_ties => {
+            Some(_) if limit.is_some() => {
+                return Err(SqlError::syntax("use either LIMIT or FETCH, not both"));
+            }
+            Some(fetch) if fetch.with_ties && order.is_empty() => {
+                return Err(SqlError::syntax("WITH TIES requires ORDER BY"));
+            }
+            Some(fetch) if fetch.percent => {
                 return Err(SqlError::unsupported("this form of FETCH"));
             }
             Some(ast::Fetch { quantity: None, .. }) => Expr::Literal(Datum::Integer(1)),
             Some(fetch) => self.count(fetch.quantity.as_ref())?,
             None => self.count(limit)?,
         };
-        Ok(OrderAndLimit { order, offset: self.count(offset)?, limit })
+        let has_ties = query.fetch.as_ref().is_some_and(|fetch| fetch.with_ties) && limit != Expr::NULL;
+        Ok(OrderAndLimit { order, offset: self.count(offset)?, limit, rank: has_ties.then(|| self.slot()) })
     }
 
     /// Plans a LIMIT or OFFSET expression. Returns NULL if there is none.
@@ -117,6 +175,9 @@ impl<'a> Planner<'a> {
         let Some(syntax) = count else { return Ok(Expr::NULL) };
         let typed = self.with_scope(Vec::new(), |planner| planner.expr(syntax))?;
         self.name_parameter(&typed, "rows");
+        if self.is_postgresql() {
+            return self.coerce(typed, SqlType::BigInt, crate::postgres::Coercion::Assignment);
+        }
         let is_negative = matches!(typed.expr, Expr::Literal(Datum::Integer(..0)));
         if is_negative || !typed.sql_type.is_integer() && typed.sql_type != SqlType::Unknown {
             return Err(
@@ -134,10 +195,7 @@ impl<'a> Planner<'a> {
         let keys = self.with_scope(fields.clone(), |planner| {
             planner.scope().aliases =
                 fields.iter().map(|field| (field.name.clone(), field.typed())).collect();
-            let key = |key: &'a ast::OrderByExpr| {
-                planner.result_key(&key.expr).map(|expr| planner.sort_key(expr, key.options))
-            };
-            order_and_limit.order.iter().map(key).collect()
+            planner.result_order(order_and_limit.order)
         })?;
         Ok(Relation { node: order_and_limit.sort(node, keys), fields })
     }
@@ -189,7 +247,9 @@ impl<'a> Planner<'a> {
         let mut fields = Vec::new();
         for (column, first) in operands[0].fields.iter().enumerate() {
             let types = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.sql_type));
-            fields.push(Field::new(first.name.clone(), self.slot(), common_type(types, "combine")?));
+            let values = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.typed().expr));
+            let slot = self.slot_for(&Expr::Coalesce(values.collect()));
+            fields.push(Field::new(first.name.clone(), slot, self.common_type(types, "combine")?));
         }
         let inputs =
             operands.into_iter().map(|operand| self.aligned(operand, &fields)).collect::<Result<Vec<_>>>()?;
@@ -221,11 +281,20 @@ impl<'a> Planner<'a> {
                 "queries in a set operation must have the same number of columns, found {one} and {other}"
             )));
         }
-        let computed = fields
-            .iter()
-            .zip(&relation.fields)
-            .map(|(to, from)| Ok((to.slot, self.convert(from.typed(), to.sql_type)?)));
-        Ok(relation.node.project(computed.collect::<Result<_>>()?))
+        let computed = fields.iter().zip(&relation.fields).map(|(to, from)| {
+            let mut value = from.typed();
+            // An untyped literal or parameter takes its type from the other queries.
+            if let (Node::Project { computed, .. }, SqlType::Unknown) = (&relation.node, from.sql_type)
+                && self.is_postgresql()
+                && let Ok(at) = computed.binary_search_by_key(&from.slot, |(slot, _)| *slot)
+                && let constant @ (Expr::Literal(_) | Expr::Slot(_)) = &computed[at].1
+            {
+                value.expr = constant.clone();
+            }
+            Ok((to.slot, self.coerce(value, to.sql_type, Coercion::Implicit)?))
+        });
+        let computed = computed.collect::<Result<_>>()?;
+        Ok(relation.node.project(computed))
     }
 
     /// Expands the CTE called `name`, or returns `None` if there is none.
@@ -233,7 +302,8 @@ impl<'a> Planner<'a> {
         let is_match =
             |named: &NamedQuery<'_>| named.definition.alias.name.value.eq_ignore_ascii_case(&name.value);
         let Some(position) = self.named_queries.iter().rposition(is_match) else { return Ok(None) };
-        let NamedQuery { definition, may_recurse, scopes, ref mut work_table } = self.named_queries[position];
+        let NamedQuery { definition, may_recurse, scopes, ref mut work_table, cache } =
+            self.named_queries[position];
         let relation = if let Some((round, fields, is_read)) = work_table {
             *is_read = true;
             let (round, mut fields) = (*round, fields.clone());
@@ -245,10 +315,20 @@ impl<'a> Planner<'a> {
                 self.named_queries.split_off(position + usize::from(may_recurse)),
                 self.scopes.split_off(scopes),
             );
+            let volatile_calls = self.state.volatile_calls;
             let relation = self.query_as(&definition.query, may_recurse.then_some(position));
             self.named_queries.extend(later.0);
             self.scopes.extend(later.1);
-            relation?
+            let mut relation = relation?;
+            if self.state.volatile_calls > volatile_calls {
+                let shared = cache.unwrap_or_else(|| self.cache());
+                self.named_queries[position].cache = Some(shared);
+                // A correlated CTE must run again for each outer row, so it can have only one reference.
+                if cache.is_some() || relation.node.outer(self.state.parameters.len()).is_empty() {
+                    relation = self.materialized(relation, shared)?;
+                }
+            }
+            relation
         };
         self.aliased(relation, Some(&definition.alias)).map(Some)
     }
@@ -264,7 +344,11 @@ impl<'a> Planner<'a> {
         let mut fields = Vec::new();
         for field in &first.fields {
             let sql_type =
-                if field.sql_type.is_integer() { SqlType::BigInt } else { resolve_unknown(field.sql_type) };
+                if field.sql_type.is_integer() && (self.context.has_native_types || !self.is_postgresql()) {
+                    SqlType::BigInt
+                } else {
+                    resolve_unknown(field.sql_type)
+                };
             fields.push(Field::new(field.name.clone(), self.slot(), sql_type));
         }
         let round = WorkTable { slot: self.slot(), cache: self.cache() };
@@ -276,12 +360,6 @@ impl<'a> Planner<'a> {
         self.count_joins(1)?;
         let inputs = Box::new([self.aligned(first, &fields)?, self.aligned(step, &fields)?]);
         Ok(Relation { node: Node::Recursion { inputs, is_all, slots: slots_of(&fields), round }, fields })
-    }
-
-    /// Returns a new field and the COALESCE expression that computes it from the two operands.
-    pub(super) fn coalesce_field(&mut self, name: &str, both: [Typed; 2]) -> Result<(Field, Expr)> {
-        let (both, sql_type) = self.unify(both.into(), "compare")?;
-        Ok((Field::new(name.to_string(), self.slot(), sql_type), Expr::Coalesce(both)))
     }
 }
 

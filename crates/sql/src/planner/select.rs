@@ -2,8 +2,11 @@
 //! ORDER BY.
 
 use super::{
-    Field, Planner, Relation, Scope, Typed, expression::start_of, query::OrderAndLimit, size_of_expr,
-    split_name,
+    Field, Planner, Relation, Typed,
+    expression::{find_field, start_of},
+    grouping::GroupBy,
+    query::OrderAndLimit,
+    size_of_expr, split_name,
 };
 use crate::{
     ErrorKind, PlanBudget, SqlError, SqlType,
@@ -14,13 +17,39 @@ use crate::{
 use sqlparser::ast;
 
 /// The planned expressions of all clauses except FROM and WHERE, before they are assembled into nodes.
-struct Clauses {
-    columns: Vec<(String, Typed)>,
-    keys: Vec<Expr>,
-    having: Vec<Expr>,
+pub(super) struct Clauses {
+    pub(super) columns: Vec<(String, Typed)>,
+    pub(super) group_by: GroupBy,
+    pub(super) having: Vec<Expr>,
+    /// The set-returning function calls, innermost first.
+    functions: Vec<Node>,
     /// The DISTINCT ON keys, if any.
     distinct: Option<Vec<Expr>>,
     order: Vec<SortKey>,
+}
+
+impl Clauses {
+    /// Returns the expressions that are evaluated after grouping.
+    pub(super) fn expressions_mut(&mut self) -> impl Iterator<Item = &mut Expr> {
+        let arguments = self.functions.iter_mut().filter_map(|function| match function {
+            Node::Function { arguments, .. } => Some(arguments),
+            _ => None,
+        });
+        let columns = self.columns.iter_mut().map(|(_, typed)| &mut typed.expr);
+        let lists = [&mut self.having].into_iter().chain(&mut self.distinct).chain(arguments);
+        columns.chain(lists.flatten()).chain(self.order.iter_mut().map(|key| &mut key.expr))
+    }
+
+    /// Removes and returns the set-returning functions on which GROUP BY depends.
+    fn take_grouped_functions(&mut self) -> Vec<Node> {
+        let mut read: Slots = self.group_by.keys.iter().flat_map(Expr::slots).collect();
+        for function in self.functions.iter().rev() {
+            if !function.written().is_disjoint(&read) {
+                read.extend(function.outer(0));
+            }
+        }
+        self.functions.extract_if(.., |function| !function.written().is_disjoint(&read)).collect()
+    }
 }
 
 impl<'a> Planner<'a> {
@@ -61,6 +90,9 @@ impl<'a> Planner<'a> {
         scope.named_windows = &select.named_window;
         let mut columns = Vec::new();
         for item in &select.projection {
+            if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } = item {
+                self.scope().items.push((without_parentheses(expr), columns.len()));
+            }
             self.add_item(item, &mut columns)?;
             super::check_width(columns.len())?;
             self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
@@ -72,29 +104,42 @@ impl<'a> Planner<'a> {
             *typed = Typed::new(self.convert(typed.clone(), *target)?, *target);
         }
         self.scope().aliases = columns.clone();
-        let order =
-            order.iter().map(|key| self.result_key(&key.expr).map(|expr| self.sort_key(expr, key.options)));
-        let order = order.collect::<Result<_>>()?;
-        let distinct = match &select.distinct {
+        let order = self.result_order(order)?;
+        let distinct: Option<Vec<Expr>> = match &select.distinct {
             Some(ast::Distinct::On(keys)) => {
                 Some(keys.iter().map(|key| self.result_key(key)).collect::<Result<_>>()?)
             }
             _ => None,
         };
-        let group_by = match &select.group_by {
-            ast::GroupByExpr::Expressions(keys, modifiers) if modifiers.is_empty() => keys,
-            _ => return Err(SqlError::unsupported("this form of GROUP BY")),
-        };
+        if let Some(keys) = distinct.as_ref().filter(|_| self.is_postgresql()) {
+            self.spend(order.len() * keys.iter().map(size_of_expr).sum::<usize>())?;
+            let leading = order.iter().take_while(|key| keys.contains(&key.expr)).count();
+            let is_leading = |key: &Expr| order[..leading].iter().any(|other| other.expr == *key);
+            if leading < order.len() && !keys.iter().all(is_leading) {
+                let message = "ORDER BY must start with the expressions of DISTINCT ON";
+                return Err(SqlError::syntax(message).with_state("42P10"));
+            }
+        }
         let windows = self.scope().windows.take();
+        let group_by = self.group_by(&select.group_by)?;
+        let functions = self.scope().table_functions.take().unwrap_or_default();
         let having = self.conditions(select.having.as_ref())?;
-        let keys =
-            group_by.iter().map(|key| self.position(key)?.map_or_else(|| Ok(self.expr(key)?.expr), Ok));
-        let keys = keys.collect::<Result<_>>()?;
+        // HAVING can refer to an output column, but not to one that is computed after it.
+        let mut later: Slots = functions.iter().flat_map(Node::written).collect();
+        group_by.keys.iter().flat_map(Expr::slots).for_each(|slot| _ = later.remove(&slot));
+        later.extend(windows.iter().flatten().map(|window| window.slot));
+        if having.iter().any(|condition| !condition.slots().is_disjoint(&later)) {
+            return Err(SqlError::syntax("window and set-returning functions are not allowed in HAVING"));
+        }
         self.scope().windows = windows;
-        Ok(Clauses { columns, keys, having, distinct, order })
+        Ok(Clauses { columns, group_by, having, functions, distinct, order })
     }
 
-    fn add_item(&mut self, item: &'a ast::SelectItem, columns: &mut Vec<(String, Typed)>) -> Result<()> {
+    pub(super) fn add_item(
+        &mut self,
+        item: &'a ast::SelectItem,
+        columns: &mut Vec<(String, Typed)>,
+    ) -> Result<()> {
         let (table, options) = match item {
             ast::SelectItem::ExprWithAlias { expr, alias } => {
                 columns.push((self.name_of(alias)?, self.expr(expr)?));
@@ -136,42 +181,34 @@ impl<'a> Planner<'a> {
 
     /// Returns the name of an output column that has no alias.
     fn default_name(&mut self, mut expr: &ast::Expr, typed: &Typed, position: usize) -> String {
-        let is_postgresql = self.is_postgresql();
-        loop {
-            let name = match expr {
-                ast::Expr::Nested(inner) => {
-                    expr = inner;
-                    continue;
-                }
-                ast::Expr::Cast { expr: inner, .. } if is_postgresql => {
-                    expr = inner;
-                    continue;
-                }
-                ast::Expr::Identifier(name) => Some(name),
-                ast::Expr::CompoundIdentifier(names) => names.last(),
-                ast::Expr::Function(function) if is_postgresql => {
-                    split_name(&function.name).ok().map(|(_, name)| name)
-                }
-                ast::Expr::Case { .. } if is_postgresql => return "case".to_string(),
-                ast::Expr::Extract { .. } if is_postgresql => return "extract".to_string(),
-                _ => None,
-            };
-            let is_match = |field: &&Field| {
-                typed.expr == Expr::Slot(field.slot)
-                    && name.is_some_and(|name| field.name.eq_ignore_ascii_case(&name.value))
-            };
-            return match (self.scopes.iter().flat_map(|scope| &scope.fields).find(is_match), name) {
-                (Some(field), _) => field.name.clone(),
-                (None, Some(name)) if is_postgresql => self.name_of(name).unwrap_or_default(),
-                _ if is_postgresql => "?column?".to_string(),
-                _ => format!("C{}", position + 1),
-            };
+        if self.is_postgresql() {
+            return super::postgres::column_name(expr);
         }
+        while let ast::Expr::Nested(inner) = expr {
+            expr = inner;
+        }
+        let name = match expr {
+            ast::Expr::Identifier(name) => Some(name),
+            ast::Expr::CompoundIdentifier(names) => names.last(),
+            _ => None,
+        };
+        let is_match = |field: &&Field| {
+            typed.expr == Expr::Slot(field.slot)
+                && name.is_some_and(|name| field.name.eq_ignore_ascii_case(&name.value))
+        };
+        let field = self.scopes.iter().flat_map(|scope| &scope.fields).find(is_match);
+        field.map_or_else(|| format!("C{}", position + 1), |field| field.name.clone())
     }
 
     /// Resolves a positional reference such as `ORDER BY 2`. Returns `None` if `expr` is not a number.
     fn position(&mut self, expr: &ast::Expr) -> Result<Option<Expr>> {
         let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = expr else {
+            let is_constant =
+                matches!(expr, ast::Expr::Value(it) if !matches!(it.value, ast::Value::Placeholder(_)));
+            if is_constant && self.is_postgresql() {
+                return Err(SqlError::syntax("expected a column or its position, found a constant")
+                    .at(start_of(expr)));
+            }
             return Ok(None);
         };
         self.spend(digits.len())?;
@@ -185,12 +222,31 @@ impl<'a> Planner<'a> {
         Ok(Some(self.copy(&typed)?.expr))
     }
 
+    /// Plans the ORDER BY clause of a query.
+    pub(super) fn result_order(&mut self, keys: &'a [ast::OrderByExpr]) -> Result<Vec<SortKey>> {
+        keys.iter().map(|key| self.result_key(&key.expr).and_then(|expr| self.sort_key(expr, key))).collect()
+    }
+
+    /// Plans a GROUP BY key. Input column names take precedence over output column names.
+    pub(super) fn group_key(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
+        if let ast::Expr::Identifier(name) = without_parentheses(expr)
+            && !(self.is_postgresql() && matches!(find_field(&self.scope().fields, None, name), Ok(None)))
+        {
+            return Ok(self.expr(expr)?.expr);
+        }
+        self.result_key(expr)
+    }
+
     /// Plans an ORDER BY or DISTINCT ON key. Output column names take precedence over input column names.
-    pub(super) fn result_key(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
+    fn result_key(&mut self, expr: &'a ast::Expr) -> Result<Expr> {
+        let is_postgresql = self.is_postgresql();
+        let expr = if is_postgresql { without_parentheses(expr) } else { expr };
+        self.spend(self.scopes.last().map_or(0, |scope| 4 * scope.aliases.len()))?;
         if let ast::Expr::Identifier(name) = expr {
-            self.spend(self.scopes.last().map_or(0, |scope| scope.aliases.len()))?;
-            let mut found =
-                self.scope().aliases.iter().filter(|(alias, _)| alias.eq_ignore_ascii_case(&name.value));
+            let wanted = self.name_of(name)?;
+            let is_match =
+                |alias: &str| alias == wanted || !is_postgresql && alias.eq_ignore_ascii_case(&wanted);
+            let mut found = self.scope().aliases.iter().filter(|(alias, _)| is_match(alias));
             if let Some((_, typed)) = found.next().cloned() {
                 let mut compared = 0;
                 if found.inspect(|_| compared += 1).any(|(_, other)| other.expr != typed.expr) {
@@ -201,7 +257,15 @@ impl<'a> Planner<'a> {
                 return Ok(self.copy(&typed)?.expr);
             }
         }
-        self.position(expr)?.map_or_else(|| Ok(self.expr(expr)?.expr), Ok)
+        if let Some(column) = self.position(expr)? {
+            return Ok(column);
+        }
+        // A key that repeats an output column shares its subqueries and its volatile and set-returning calls.
+        let scope = self.scope();
+        match scope.items.iter().find(|(item, _)| *item == expr).map(|(_, at)| scope.aliases[*at].1.clone()) {
+            Some(column) => Ok(self.copy(&column)?.expr),
+            None => Ok(self.expr(expr)?.expr),
+        }
     }
 
     fn assemble(
@@ -211,30 +275,35 @@ impl<'a> Planner<'a> {
         is_distinct: bool,
         order_and_limit: OrderAndLimit<'a>,
     ) -> Result<Relation> {
-        let functions = self.scope().table_functions.take().unwrap_or_default();
-        self.count_joins(functions.len())?;
-        for function in zip_table_functions(functions) {
-            node = node.join(JoinKind::Inner, function, Vec::new());
-        }
+        self.count_joins(clauses.functions.len())?;
+        node = join_table_functions(node, clauses.take_grouped_functions());
         node = self.group(node, &mut clauses)?;
         for window in self.scope().windows.take().unwrap_or_default() {
             node = Node::Window { input: Box::new(node), window: Box::new(window), carried: Vec::new() };
         }
-        let Clauses { columns, distinct, mut order, .. } = clauses;
+        let Clauses { columns, mut distinct, mut order, functions, .. } = clauses;
+        node = join_table_functions(node, functions);
         let (written, mut computed, mut fields) = (node.written(), Vec::new(), Vec::new());
+        let mut selected = Slots::new();
         for (name, Typed { expr, sql_type, declared }) in columns {
             // Slots of an enclosing query must be copied, because an outer join may overwrite output slots
-            // with NULL.
+            // with NULL. So must a repeated column, because a grouping set may omit one of the two.
             let slot = match expr {
-                Expr::Slot(slot) if written.contains(&slot) => slot,
+                Expr::Slot(slot)
+                    if written.contains(&slot) && (selected.insert(slot) || !self.is_postgresql()) =>
+                {
+                    slot
+                }
                 _ => {
-                    computed.push((self.slot(), expr));
+                    computed.push((self.slot_for(&expr), expr));
                     computed[computed.len() - 1].0
                 }
             };
             fields.push(Field { declared, ..Field::new(name, slot, sql_type) });
         }
-        order.iter_mut().try_for_each(|key| replace(&mut key.expr, &computed, &self.state.budget))?;
+        for key in order.iter_mut().map(|key| &mut key.expr).chain(distinct.iter_mut().flatten()) {
+            replace(key, &computed, &self.state.budget)?;
+        }
         node = node.project(computed);
         if is_distinct {
             let slots: Slots = fields.iter().map(|field| field.slot).collect();
@@ -250,84 +319,48 @@ impl<'a> Planner<'a> {
                 Node::Distinct { input: Box::new(node), keys: slots.into_iter().map(Expr::Slot).collect() };
         }
         if let Some(keys) = distinct {
-            let sorted = OrderAndLimit::default().sort(node, std::mem::take(&mut order));
+            let order =
+                if order_and_limit.rank.is_some() { order.clone() } else { std::mem::take(&mut order) };
+            let sorted = OrderAndLimit::default().sort(node, order);
             node = Node::Distinct { input: Box::new(sorted), keys };
         }
         Ok(Relation { node: order_and_limit.sort(node, order), fields })
     }
-
-    /// Adds a grouping node if the query aggregates, and rewrites the clauses to read that node's output.
-    fn group(&mut self, node: Node, clauses: &mut Clauses) -> Result<Node> {
-        let aggregates = self.scope().aggregates.take().unwrap_or_default();
-        if aggregates.is_empty() && clauses.keys.is_empty() && clauses.having.is_empty() {
-            return Ok(node);
-        }
-        let mut ungrouped = node.written();
-        let mut keys: Vec<(Slot, Expr)> = Vec::new();
-        for key in clauses.keys.drain(..) {
-            // A plain column keeps its slot, because subqueries and conditions already refer to it.
-            keys.push(match key {
-                Expr::Slot(slot) if ungrouped.contains(&slot) => (slot, key),
-                _ => (self.slot(), key),
-            });
-        }
-        let budget = self.state.budget.clone();
-        let Scope { fields, windows, .. } = self.scope();
-        let mut results: Slots = aggregates.iter().map(|(slot, _)| *slot).collect();
-        results.extend(windows.iter().flatten().map(|window| window.slot));
-        let before = keys
-            .iter()
-            .map(|(_, key)| key)
-            .chain(aggregates.iter().flat_map(|(_, aggregate)| aggregate.expressions()));
-        if !before.flat_map(Expr::slots).all(|slot| !results.contains(&slot)) {
-            return Err(SqlError::syntax(
-                "aggregate and window functions are not allowed in GROUP BY or inside an aggregate",
-            ));
-        }
-        keys.iter().for_each(|(slot, _)| _ = ungrouped.remove(slot));
-        let exprs = clauses.columns.iter_mut().map(|(_, typed)| &mut typed.expr).chain(&mut clauses.having);
-        let exprs = exprs
-            .chain(clauses.distinct.iter_mut().flatten())
-            .chain(clauses.order.iter_mut().map(|key| &mut key.expr));
-        for expr in exprs.chain(windows.iter_mut().flatten().flat_map(|window| window.expressions_mut())) {
-            replace(expr, &keys, &budget)?;
-            if let Some(slot) = expr.slots().intersection(&ungrouped).next() {
-                let name =
-                    fields.iter().find(|field| field.slot == *slot).map_or("a column", |field| &field.name);
-                return Err(SqlError::syntax(format!(
-                    "{name} must appear in the GROUP BY clause or be used in an aggregate function"
-                )));
-            }
-        }
-        Ok(Node::Group { input: Box::new(node), keys, aggregates }
-            .filter(std::mem::take(&mut clauses.having)))
-    }
 }
 
-/// Merges the set-returning functions of a select list so that they run in lockstep. A function that reads
-/// another's output stays separate.
-fn zip_table_functions(functions: Vec<Node>) -> Vec<Node> {
-    let mut nodes: Vec<Node> = Vec::new();
+fn without_parentheses(mut expr: &ast::Expr) -> &ast::Expr {
+    while let ast::Expr::Nested(inner) = expr {
+        expr = inner;
+    }
+    expr
+}
+
+/// Runs the set-returning functions of a select list for each row of `input`. Functions at the same nesting
+/// level run in lockstep.
+pub(super) fn join_table_functions(input: Node, functions: Vec<Node>) -> Node {
+    let mut levels: Vec<Node> = Vec::new();
     for next in functions {
-        match (nodes.last_mut(), next) {
+        let read = next.outer(0);
+        let level = levels.iter().rposition(|node| !node.written().is_disjoint(&read)).map_or(0, |at| at + 1);
+        match (levels.get_mut(level), next) {
             (
                 Some(Node::Function { function, arguments, slots }),
                 Node::Function { function: other, arguments: more, slots: own },
-            ) if more.iter().all(|argument| !argument.slots().iter().any(|slot| slots.contains(slot))) => {
+            ) => {
                 *function = function.clone().zip(other);
                 arguments.extend(more);
                 slots.extend(own);
             }
-            (_, next) => nodes.push(next),
+            (_, next) => levels.push(next),
         }
     }
-    nodes
+    levels.into_iter().fold(input, |node, function| node.join(JoinKind::Dependent, function, Vec::new()))
 }
 
 /// Replaces subexpressions that appear in `computed` with their slots.
-fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanBudget) -> Result<()> {
+pub(super) fn replace(expr: &mut Expr, computed: &[(Slot, Expr)], budget: &PlanBudget) -> Result<()> {
     budget.spend(computed.len() * size_of_expr(expr))?;
-    match computed.iter().find(|(_, known)| known == expr && !matches!(known, Expr::Literal(_))) {
+    match computed.iter().find(|(_, known)| known.is_identical(expr) && !matches!(known, Expr::Literal(_))) {
         Some((slot, _)) => *expr = Expr::Slot(*slot),
         None => expr.operands_mut().iter_mut().try_for_each(|operand| replace(operand, computed, budget))?,
     }

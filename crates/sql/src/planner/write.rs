@@ -1,15 +1,18 @@
 //! Planning of INSERT, UPSERT, UPDATE, DELETE and TRUNCATE. Literals are validated against their target
 //! columns at planning time.
 
+mod clauses;
+
 use super::{Planner, Relation, Typed, expression::start_of, split_name};
 use crate::{
     Constraint, Datum, ErrorKind, SqlError, SqlType, Verb, Write,
     error::Result,
-    expression::{Expr, Slots},
+    expression::Expr,
     plan::Node,
     script::Syntax,
     write::{Action, Change, Insert},
 };
+use clauses::{Target, slots_of};
 use sqlparser::ast::{self, SetExpr, TableFactor};
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId, TableKind},
@@ -21,6 +24,9 @@ use tollgate_schema::{
 #[derive(Default)]
 struct ChangeSyntax<'a> {
     assignments: &'a [ast::Assignment],
+    /// The tables of FROM or USING.
+    others: &'a [ast::TableWithJoins],
+    returning: Option<&'a [ast::SelectItem]>,
     selection: Option<&'a ast::Expr>,
     order: &'a [ast::OrderByExpr],
     limit: Option<&'a ast::Expr>,
@@ -32,50 +38,59 @@ fn expected(form: &str) -> SqlError {
 
 impl<'a> Planner<'a> {
     pub(super) fn write(&mut self, syntax: &'a Syntax) -> Result<Write> {
-        let (table, verb, action) = match &syntax.tree {
-            ast::Statement::Insert(insert) => self.insert(insert, syntax.is_upsert)?,
+        self.add_named_queries(syntax.with.as_ref())?;
+        match &syntax.tree {
+            ast::Statement::Insert(insert) => self.insert(insert, syntax.is_upsert),
             ast::Statement::Update {
                 table,
                 assignments,
-                from: None,
+                from,
                 selection,
-                returning: None,
+                returning,
                 or: None,
                 limit: None,
-            } => {
+            } if !matches!(from, Some(ast::UpdateTableFromKind::BeforeSet(_))) => {
+                let others = match from {
+                    Some(ast::UpdateTableFromKind::AfterSet(others)) => &others[..],
+                    _ => &[],
+                };
+                let (selection, returning) = (selection.as_ref(), returning.as_deref());
                 let syntax =
-                    ChangeSyntax { assignments, selection: selection.as_ref(), ..ChangeSyntax::default() };
-                self.change(Verb::Update, target(table)?, &syntax)?
+                    ChangeSyntax { assignments, others, selection, returning, ..ChangeSyntax::default() };
+                self.change(Verb::Update, target(table)?, &syntax)
             }
             ast::Statement::Update { .. } => {
-                return Err(expected("UPDATE table SET column = value, … [WHERE condition]"));
+                Err(expected("UPDATE table SET column = value, … [FROM …] [WHERE condition] [RETURNING …]"))
             }
             ast::Statement::Delete(ast::Delete {
                 tables,
                 from: ast::FromTable::WithFromKeyword(from),
-                using: None,
+                using,
                 selection,
-                returning: None,
+                returning,
                 order_by: order,
                 limit,
             }) if tables.is_empty() && from.len() == 1 => {
                 let syntax = ChangeSyntax {
                     assignments: &[],
+                    others: using.as_deref().unwrap_or_default(),
+                    returning: returning.as_deref(),
                     selection: selection.as_ref(),
                     order,
                     limit: limit.as_ref(),
                 };
-                self.change(Verb::Delete, target(&from[0])?, &syntax)?
+                self.change(Verb::Delete, target(&from[0])?, &syntax)
             }
             ast::Statement::Truncate {
                 table_names, partitions: None, identity: None, cascade: None, ..
             } if table_names.len() == 1 => {
-                self.change(Verb::Truncate, (&table_names[0].name, None), &ChangeSyntax::default())?
+                self.change(Verb::Truncate, (&table_names[0].name, None), &ChangeSyntax::default())
             }
-            ast::Statement::Truncate { .. } => return Err(expected("TRUNCATE TABLE table")),
-            _ => return Err(expected("DELETE FROM table [WHERE condition] [[ORDER BY …] LIMIT rows]")),
-        };
-        Ok(Write { table, verb, action, frame: self.state.frame })
+            ast::Statement::Truncate { .. } => Err(expected("TRUNCATE TABLE table")),
+            _ => Err(expected(
+                "DELETE FROM table [USING …] [WHERE condition] [RETURNING …] [[ORDER BY …] LIMIT rows]",
+            )),
+        }
     }
 
     /// Resolves the target table and checks that it supports `verb`.
@@ -121,31 +136,64 @@ impl<'a> Planner<'a> {
         Err(SqlError::syntax(format!("{} {reason}", table.name)).at(last.span))
     }
 
-    fn insert(&mut self, insert: &'a ast::Insert, is_upsert: bool) -> Result<(TableId, Verb, Action)> {
-        let form = "INSERT INTO table [(columns)] followed by VALUES or a query; use UPSERT to update an \
-             existing row";
+    fn insert(&mut self, insert: &'a ast::Insert, is_upsert: bool) -> Result<Write> {
         let ast::Insert {
             or: None,
             ignore: false,
             table: ast::TableObject::TableName(name),
             overwrite: false,
-            source: Some(source),
             partitioned: None,
-            on: None,
-            returning: None,
             replace_into: false,
+            insert_alias: None,
             columns,
+            source,
+            on,
+            returning,
             ..
         } = insert
         else {
-            return Err(expected(form));
+            return Err(expected("INSERT INTO table [(columns)] followed by VALUES or a query"));
         };
+        if is_upsert && (on.is_some() || returning.is_some()) {
+            return Err(expected(
+                "UPSERT without ON CONFLICT or RETURNING; use INSERT … ON CONFLICT DO UPDATE",
+            ));
+        }
         let verb = if is_upsert { Verb::Upsert } else { Verb::Insert };
         let (id, table) = self.target_table(name, verb)?;
         let mut targets = columns_of(table, columns.iter(), "specified")?;
         if columns.is_empty() {
             targets = (0..table.visible().len()).collect();
         }
+        // Without a column list, PostgreSQL uses the defaults for missing trailing values.
+        let may_omit = columns.is_empty() && self.is_postgresql();
+        let (node, values) = match source.as_deref().map(|query| (query, plain_values(query))) {
+            None => (Node::unit(), Vec::new()),
+            Some((_, Some(rows))) => {
+                targets.truncate(rows.first().filter(|_| may_omit).map_or(usize::MAX, Vec::len));
+                self.inserted_values(rows, table, &targets)?
+            }
+            Some((query, None)) => self.inserted_query(query, table, &targets, may_omit)?,
+        };
+        targets.truncate(values.len());
+        let source = self.finish(node, &Vec::from_iter(slots_of(&values)))?;
+        let (mut cells, preserved) = self.defaults(table, &targets, is_upsert)?;
+        targets.into_iter().zip(values).for_each(|(column, value)| cells[column] = value);
+        let target = Target { id, table, alias: insert.table_alias.as_ref() };
+        let on_conflict = on.as_ref().map(|on| self.on_conflict(on, target).map(Box::new)).transpose()?;
+        let returning = self.returning(returning.as_deref(), target, &[])?;
+        let action = Action::Insert(Insert { source, cells, preserved, on_conflict });
+        Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
+    }
+
+    /// Returns the default of each column, and the columns that an UPSERT preserves. Checks that the columns
+    /// other than `targets` may be omitted.
+    fn defaults(
+        &mut self,
+        table: &TableDef,
+        targets: &[usize],
+        is_upsert: bool,
+    ) -> Result<(Vec<Expr>, Vec<usize>)> {
         let omitted: Vec<usize> =
             (0..table.visible().len()).filter(|column| !targets.contains(column)).collect();
         let key = table.primary_key.iter().flat_map(|key| &key.columns);
@@ -155,7 +203,7 @@ impl<'a> Planner<'a> {
                 table.columns[*column].name
             )));
         }
-        let mut cells: Vec<Expr> = table.visible().iter().map(default_of).collect();
+        let cells = table.visible().iter().map(|it| self.default_of(it)).collect::<Result<Vec<Expr>>>()?;
         let default_bytes = |cell: &Expr| if let Expr::Literal(datum) = cell { datum.bytes() } else { 0 };
         self.state.budget.hold(cells.iter().map(default_bytes).sum())?;
         // An UPSERT may update an existing row, so its missing values can only be detected at run time.
@@ -165,23 +213,7 @@ impl<'a> Planner<'a> {
         {
             return Err(not_null(table, &table.columns[*column]));
         }
-        let (node, values) = match (&*source.body, &source.with, &source.order_by, &source.limit_clause) {
-            (SetExpr::Values(values), None, None, None) => {
-                self.inserted_values(&values.rows, table, &targets)?
-            }
-            _ => self.inserted_query(source, table, &targets)?,
-        };
-        let mut needed = Slots::new();
-        for (column, value) in targets.into_iter().zip(values) {
-            value.add_slots(&mut needed);
-            cells[column] = value;
-        }
-        let source = self.finish(node, &Vec::from_iter(needed))?;
-        Ok((
-            id,
-            verb,
-            Action::Insert(Insert { source, cells, preserved: if is_upsert { omitted } else { Vec::new() } }),
-        ))
+        Ok((cells, if is_upsert { omitted } else { Vec::new() }))
     }
 
     fn inserted_values(
@@ -209,10 +241,13 @@ impl<'a> Planner<'a> {
         query: &'a ast::Query,
         table: &TableDef,
         targets: &[usize],
+        may_omit: bool,
     ) -> Result<(Node, Vec<Expr>)> {
-        self.insert_types = targets.iter().map(|column| table.columns[*column].column_type.into()).collect();
+        self.insert_types = targets.iter().map(|column| self.column_type(&table.columns[*column])).collect();
         let Relation { node, fields } = self.query(query)?;
-        check_count(table, targets, fields.len())?;
+        if !may_omit || fields.len() > targets.len() {
+            check_count(table, targets, fields.len())?;
+        }
         let values = fields
             .iter()
             .zip(targets)
@@ -226,7 +261,7 @@ impl<'a> Planner<'a> {
             ast::Expr::Identifier(word)
                 if word.quote_style.is_none() && word.value.eq_ignore_ascii_case("DEFAULT") =>
             {
-                Typed::new(default_of(column), column.column_type.into())
+                Typed::new(self.default_of(column)?, self.column_type(column))
             }
             _ => self.expr(expr)?,
         };
@@ -236,13 +271,14 @@ impl<'a> Planner<'a> {
     /// Coerces a value to its column's type. For an integer column, computed values are truncated, but a
     /// literal with a fraction is an error.
     fn assigned(&mut self, typed: Typed, table: &TableDef, column: &ColumnDef) -> Result<Expr> {
-        let (to, from) = (SqlType::from(column.column_type), typed.sql_type);
+        let from = typed.sql_type;
         let in_column =
             |error: SqlError| SqlError { message: format!("{}: {}", column.name, error.message), ..error };
         self.name_parameter(&typed, &column.name);
-        let is_cast = from == SqlType::Unknown
+        let is_cast = self.is_postgresql()
+            || from == SqlType::Unknown
             || from > SqlType::BigInt && from.is_number() && !matches!(typed.expr, Expr::Literal(_));
-        match if is_cast { self.convert(typed, to).map_err(in_column)? } else { typed.expr } {
+        match if is_cast { self.cast_to_column(typed, column).map_err(in_column)? } else { typed.expr } {
             Expr::Literal(Datum::Null) if !column.nullable => Err(not_null(table, column)),
             Expr::Literal(datum) => {
                 self.state.budget.hold(datum.bytes() - size_of::<Datum>())?;
@@ -257,54 +293,58 @@ impl<'a> Planner<'a> {
     fn change(
         &mut self,
         verb: Verb,
-        (name, alias): (&ast::ObjectName, Option<&ast::TableAlias>),
+        (name, alias): (&ast::ObjectName, Option<&ast::Ident>),
         syntax: &ChangeSyntax<'a>,
-    ) -> Result<(TableId, Verb, Action)> {
+    ) -> Result<Write> {
         let (id, table) = self.target_table(name, verb)?;
-        let (mut scan, fields) = self.scan(id);
-        let fields = self.aliased(Relation { node: Node::unit(), fields }, alias)?.fields;
-        let target = |assignment: &'a ast::Assignment| match &assignment.target {
-            ast::AssignmentTarget::ColumnName(name) => Ok(split_name(name)?.1),
-            ast::AssignmentTarget::Tuple(_) => Err(expected("one column before each =")),
-        };
-        let columns = columns_of(
-            table,
-            syntax.assignments.iter().map(target).collect::<Result<Vec<_>>>()?,
-            "assigned",
-        )?;
+        let target = Target { id, table, alias };
+        let ((mut scan, fields), others) = (self.target_row(target)?, self.from(syntax.others)?);
+        if let Some(field) = others.fields.iter().find(|field| field.table == fields[0].table) {
+            let message = format!("table name {} is specified more than once; add an alias", field.table);
+            return Err(SqlError::coded("42712", message));
+        }
         if let (Some(key), None) = (syntax.order.first(), syntax.limit) {
             return Err(expected("LIMIT after ORDER BY; without LIMIT, all matching rows would be deleted")
                 .at(start_of(&key.expr)));
         }
+        let fields = [fields, others.fields.clone()].concat();
         let (assignments, conditions, order) = self.with_scope(fields, |planner| {
-            let assigned = |(assignment, column): (&'a ast::Assignment, usize)| {
-                Ok((column, planner.cell(&assignment.value, table, &table.columns[column])?))
-            };
-            let assignments =
-                syntax.assignments.iter().zip(columns).map(assigned).collect::<Result<Vec<_>>>()?;
+            let assignments = planner.assignments(syntax.assignments, table)?;
             Ok((assignments, planner.conditions(syntax.selection)?, planner.sort_keys(syntax.order)?))
         })?;
-        self.optimizer().plan_scan(&mut scan, conditions);
-        let mut needed = Slots::new();
-        assignments
-            .iter()
-            .map(|(_, value)| value)
-            .chain(order.iter().map(|key| &key.expr))
-            .for_each(|expr| expr.add_slots(&mut needed));
+        let returning = self.returning(syntax.returning, target, &others.fields)?;
+        let computed = assignments.iter().map(|(_, value)| value).chain(order.iter().map(|key| &key.expr));
+        let mut needed = slots_of(computed.chain(returning.iter().flat_map(|returning| &returning.values)));
+        let mut joined = None;
+        match syntax.others {
+            [] => self.optimizer().plan_scan(&mut scan, conditions),
+            _ => joined = Some(self.join_target(&mut scan, others.node, conditions, &mut needed)?),
+        }
         scan.choose_columns(&needed);
         let (limit, targets_view) = (self.count(syntax.limit)?, table.is_view());
-        let mut change = Change { scan, assignments, order, limit, targets_view, is_in_place: false };
-        change.is_in_place = change.sets_numbers_by_key(table);
-        Ok((id, verb, Action::Change(Box::new(change))))
+        let mut change = Change { scan, joined, assignments, order, limit, targets_view, is_in_place: false };
+        change.is_in_place = change.joined.is_none() && change.sets_numbers_by_key(table);
+        let action = Action::Change(Box::new(change));
+        Ok(Write { table: id, verb, action, returning, frame: self.state.frame })
     }
 }
 
-fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::TableAlias>)> {
+/// Returns the rows of a query that is only a VALUES list.
+fn plain_values(query: &ast::Query) -> Option<&[Vec<ast::Expr>]> {
+    match (&*query.body, &query.with, &query.order_by, &query.limit_clause, &query.fetch) {
+        (SetExpr::Values(values), None, None, None, None) => Some(&values.rows),
+        _ => None,
+    }
+}
+
+fn target(item: &ast::TableWithJoins) -> Result<(&ast::ObjectName, Option<&ast::Ident>)> {
     match &item.relation {
-        TableFactor::Table { name, alias, args: None, sample: None, .. } if item.joins.is_empty() => {
-            Ok((name, alias.as_ref()))
+        TableFactor::Table { name, alias, args: None, sample: None, .. }
+            if item.joins.is_empty() && alias.iter().all(|alias| alias.columns.is_empty()) =>
+        {
+            Ok((name, alias.as_ref().map(|alias| &alias.name)))
         }
-        _ => Err(expected("a single table name; use subqueries to reference other tables")),
+        _ => Err(expected("a single table name; list other tables in FROM or USING")),
     }
 }
 
@@ -341,14 +381,6 @@ fn check_count(table: &TableDef, targets: &[usize], found: usize) -> Result<()> 
         return Ok(());
     }
     Err(SqlError::syntax(format!("expected {} values for {}, found {found}", targets.len(), table.name)))
-}
-
-fn default_of(column: &ColumnDef) -> Expr {
-    if column.default_now {
-        Expr::Now
-    } else {
-        Expr::Literal(Datum::from_column(&column.default, column.column_type))
-    }
 }
 
 fn not_null(table: &TableDef, column: &ColumnDef) -> SqlError {

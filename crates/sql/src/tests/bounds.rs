@@ -190,7 +190,10 @@ fn random_input_does_not_panic() {
     let words: Vec<String> =
         words.split(' ').map(|word| word.replace('_', " ").replace("generate ", "generate_")).collect();
     let (mut database, mut random, mut succeeded) = (database(), SmallRng::seed_from_u64(6), 0);
-    for _ in 0..15_000 {
+    for round in 0..20_000 {
+        if round == 15_000 {
+            database.conventions = crate::Conventions::PostgreSql;
+        }
         let mut text = ["SELECT ", "SELECT name FROM t WHERE ", "SELECT id FROM t ", ""]
             .choose(&mut random)
             .unwrap()
@@ -204,5 +207,5 @@ fn random_input_does_not_panic() {
                 u32::from(database.run(&text, &vec![Datum::Integer(3); text.matches('?').count()]).is_ok());
         }
     }
-    assert!(succeeded > 300, "only {succeeded} random statements were valid");
+    assert!(succeeded > 400, "only {succeeded} random statements were valid");
 }

@@ -11,9 +11,11 @@
 //! - `-- as PostgreSQL` uses PostgreSQL conventions for the rest of the script.
 //! - `-- masked` masks personal columns for the rest of the script.
 
+mod analytics;
 mod bounds;
 mod masking;
 mod model;
+mod time_zones;
 mod views;
 
 use crate::*;
@@ -28,7 +30,15 @@ pub(crate) fn environment<'a>(
     ring: &'a Ring,
     watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
 ) -> Environment<'a> {
-    Environment { parameters: &[], now_us: NOW_US, ring: Some(ring), memory_bytes: 4 << 20, watch }
+    Environment {
+        parameters: &[],
+        now_us: NOW_US,
+        random: Random::new(1),
+        clock: None,
+        ring: Some(ring),
+        memory_bytes: 4 << 20,
+        watch,
+    }
 }
 
 /// Moves the rows of all eligible tables to a new disk.
@@ -60,7 +70,8 @@ impl Database {
 
     /// Runs `text` and returns its output lines. Rows are sorted unless it has an ORDER BY.
     fn run(&mut self, text: &str, values: &[Datum]) -> Result<Vec<String>, SqlError> {
-        let script = Script::parse(text, &Default::default())?.ok_or_else(|| SqlError::value("DDL"))?;
+        let script = Script::parse_as(text, self.conventions, &Default::default())?
+            .ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
         let (conventions, masks_personal) = (self.conventions, self.masks_personal);
         let context =
@@ -79,7 +90,9 @@ impl Database {
                     lines.extend(result?);
                 }
                 (Statement::Write(write), _) => {
-                    lines.push(format!("{} {}", write.verb(), self.write(write)?))
+                    let (verb, outcome) = (write.verb(), self.write(write)?);
+                    lines.extend(outcome.rows.into_iter().flat_map(|rows| render(rows, false)));
+                    lines.push(format!("{verb} {}", outcome.count));
                 }
                 _ => unreachable!("both plans are for the same statement"),
             }
@@ -113,8 +126,8 @@ impl Database {
         result
     }
 
-    fn write(&mut self, write: Write) -> Result<u64, SqlError> {
-        let mut transaction = Transaction::new(vec![write], &self.catalog, &self.ring);
+    fn write(&mut self, write: Write) -> Result<crate::Outcome, SqlError> {
+        let mut transaction = Transaction::new(vec![Statement::Write(write)], &self.catalog, &self.ring);
         let (needed, scope) = match transaction.single_partition() {
             Some(partition) => (partition.into()..usize::from(partition) + 1, Scope::One),
             None => (0..self.stores.len(), Scope::All),
@@ -129,7 +142,7 @@ impl Database {
                 store.rollback_to(mark);
             }
         }
-        Ok(counts?[0])
+        Ok(counts?.remove(0))
     }
 }
 
@@ -209,6 +222,7 @@ fn run_script(script: &str) -> String {
             Some("as PostgreSQL") => {
                 databases.iter_mut().for_each(|database| database.conventions = Conventions::PostgreSql)
             }
+            Some("on disk") => databases.iter_mut().flat_map(|database| &mut database.stores).for_each(flush),
             Some("masked") => databases.iter_mut().for_each(|database| database.masks_personal = true),
             Some(comment) if comment.starts_with("with ") => values = literals(&comment["with ".len()..]),
             None if !line.is_empty() => writeln!(text, "{line}").unwrap(),

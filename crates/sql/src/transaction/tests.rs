@@ -3,7 +3,8 @@
 
 use super::Transaction;
 use crate::{
-    Environment, PlanContext, Script, Statement,
+    Environment, PlanContext, Script,
+    embedded::{Prepared, Variables},
     limits::CHANGED_ROWS_MAX,
     plan,
     tests::{environment, flush},
@@ -58,10 +59,7 @@ fn update_each(
 
 fn transaction(text: &str, catalog: &Catalog, ring: &Ring) -> Transaction {
     let script = Script::parse(text, &Default::default()).expect(text).expect("the statement is not DDL");
-    let statements = plan(&script, &PlanContext::new(catalog)).expect(text).statements.into_iter();
-    let writes = statements
-        .map(|statement| if let Statement::Write(write) = statement { write } else { panic!("{text}") });
-    Transaction::new(writes.collect(), catalog, ring)
+    Transaction::new(plan(&script, &PlanContext::new(catalog)).expect(text).statements, catalog, ring)
 }
 
 impl Fixture {
@@ -109,7 +107,7 @@ impl Fixture {
             stores.iter_mut().all(|store| store.unguard().is_none()),
             "a row was written to the wrong partition"
         );
-        changed.into_iter().map(|rows| rows as i64).collect()
+        changed.into_iter().map(|outcome| outcome.count as i64).collect()
     }
 
     /// Returns a random statement, its table and the equivalent model update.
@@ -282,4 +280,32 @@ fn changed_row_limit_is_enforced() {
         world.prescan(&mut transaction);
         assert_eq!(world.run(transaction), [expected as i64]);
     }
+}
+
+#[test]
+fn statements_do_not_retain_the_rows_that_they_read_from_disk() {
+    let schema = "CREATE TABLE keyed (id INTEGER NOT NULL PRIMARY KEY, nr INTEGER) TIERED;
+        PARTITION TABLE keyed ON COLUMN id;";
+    let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Ring::new(1));
+    let (mut store, table) = (Store::new(catalog.clone()), catalog.find("KEYED").unwrap());
+    let watch = &mut |_| Ok(());
+    let environment = &mut environment(&ring, watch);
+    let insert = "INSERT INTO keyed VALUES (1, 1) ON CONFLICT DO NOTHING";
+    let select = "SELECT nr FROM keyed WHERE id = 1";
+    let prepare = |text| Prepared::new(text, Vec::new(), &[], &catalog, &Default::default()).unwrap();
+    transaction(insert, &catalog, &ring).run(&mut [&mut store], environment).unwrap();
+    flush(&mut store);
+    // The ID of a row on disk depends on the number of rows that are already pinned.
+    let next_id = |store: &mut Store| store.find_int(table, 1).inspect(|_| store.release_pins());
+    let first = store.find_int(table, 1);
+    assert_ne!(next_id(&mut store), first);
+
+    let write = prepare(insert).statement;
+    write.as_write().unwrap().run(&mut [&mut store], environment, &mut Default::default()).unwrap();
+    assert_eq!(next_id(&mut store), first, "ON CONFLICT");
+    transaction(select, &catalog, &ring).run(&mut [&mut store], environment).unwrap();
+    assert_eq!(next_id(&mut store), first, "batch");
+    let mut variables = Variables::new(0, environment);
+    variables.run(&prepare(select), (&mut [&mut store], None), 1, &mut Vec::new()).unwrap();
+    assert_eq!(next_id(&mut store), first, "procedure");
 }

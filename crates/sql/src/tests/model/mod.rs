@@ -100,7 +100,7 @@ impl Pair<'_> {
         let context = PlanContext { has_indexes, values: Some(&[]), ..PlanContext::new(&catalog) };
         match plan(&script, &context)?.statements.remove(0) {
             Statement::Query(query) => Ok(self.ours.run_query(&query, !has_indexes)?.rows),
-            Statement::Write(write) => Ok(vec![vec![Datum::Integer(self.ours.write(write)? as i64)]]),
+            Statement::Write(write) => Ok(vec![vec![Datum::Integer(self.ours.write(write)?.count as i64)]]),
         }
     }
 

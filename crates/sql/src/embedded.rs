@@ -1,0 +1,285 @@
+//! SQL embedded in a procedural language: statements and expressions that read the language's variables.
+
+use crate::{
+    ChangeSize, Column, Datum, Environment, PartitionScope, Partitions, PlanBudget, Random, SqlType,
+    Statement, Usage,
+    budget::Budget,
+    error::Result,
+    execute::{Context, Flow, Frame, scan::partition_of},
+    expression::{Expr, Slot},
+    functions::Pattern,
+    plan::{Node, Placement, Scan, visit_scans},
+    planner::plan_embedded,
+    write::Action,
+};
+use tollgate_schema::{catalog::Catalog, ring::Ring};
+use tollgate_storage::Store;
+
+/// A variable that a statement may read, by its name or as the parameter with its position.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Variable {
+    /// The record or label that precedes the name.
+    pub qualifier: Option<String>,
+    /// Empty if the statement refers to the variable as `$n`.
+    pub name: String,
+    pub sql_type: SqlType,
+    /// The index in [`Variables`].
+    pub slot: usize,
+}
+
+/// An expression that reads only variables, and is evaluated without starting a statement.
+#[derive(Debug)]
+pub struct Expression(Expr);
+
+impl Expression {
+    /// Creates an expression that reads one variable.
+    pub fn variable(slot: usize) -> Expression {
+        Expression(Expr::Slot(slot))
+    }
+
+    /// Creates a constant.
+    pub fn literal(datum: Datum) -> Expression {
+        Expression(Expr::Literal(datum))
+    }
+
+    /// Returns the slot of the variable, if the expression is nothing else.
+    pub fn as_variable(&self) -> Option<usize> {
+        if let Expr::Slot(slot) = self.0 { Some(slot) } else { None }
+    }
+
+    /// Extracts an expression from a plan. Returns `None` if it depends on more than the variables.
+    fn extract(expr: &Expr, variables: &[Variable]) -> Option<Expression> {
+        fn renumber(expr: &mut Expr, variables: &[Variable]) -> Option<()> {
+            match expr {
+                Expr::Slot(slot) => variables.get(*slot).map(|variable| *slot = variable.slot),
+                _ if expr.subquery().is_some() => None,
+                _ => expr.operands_mut().iter_mut().try_for_each(|operand| renumber(operand, variables)),
+            }
+        }
+        let mut expr = Some(expr).filter(|expr| !expr.is_volatile())?.clone();
+        renumber(&mut expr, variables).map(|()| Expression(expr))
+    }
+}
+
+/// A planned statement with PostgreSQL conventions.
+#[derive(Debug)]
+pub struct Prepared {
+    pub statement: Statement,
+    /// The partition keys of all rows that it accesses. `None` stands for keys that are not known in advance.
+    pub keys: Vec<Option<Expression>>,
+    variables: Vec<Variable>,
+}
+
+impl Prepared {
+    /// Plans one statement. Untyped literals in its select list take the types in `targets`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the statement is invalid, or if a name matches both a variable and a column.
+    pub fn new(
+        text: &str,
+        variables: Vec<Variable>,
+        targets: &[SqlType],
+        catalog: &Catalog,
+        budget: &PlanBudget,
+    ) -> Result<Prepared> {
+        let statement = plan_embedded(text, &variables, targets, catalog, budget)?;
+        Ok(Prepared { keys: partition_keys(&statement, &variables, catalog), statement, variables })
+    }
+
+    /// Returns the result columns. A write without RETURNING has none.
+    pub fn columns(&self) -> &[Column] {
+        match &self.statement {
+            Statement::Query(query) => query.columns(),
+            Statement::Write(write) => write.columns().unwrap_or_default(),
+        }
+    }
+
+    /// Returns the expression of `SELECT expression`, if it reads only variables.
+    pub fn as_expression(&self) -> Option<Expression> {
+        let Statement::Query(query) = &self.statement else { return None };
+        let Node::Project { input, computed } = &query.node else { return None };
+        let is_simple = matches!(&**input, Node::Values { rows, .. } if rows.len() == 1)
+            && (query.frame.slots, query.frame.caches) == (self.variables.len() + 1, 0);
+        Expression::extract(&computed.first().filter(|_| is_simple)?.1, &self.variables)
+    }
+}
+
+/// Computes [`Prepared::keys`].
+fn partition_keys(
+    statement: &Statement,
+    variables: &[Variable],
+    catalog: &Catalog,
+) -> Vec<Option<Expression>> {
+    let (mut scans, mut keys) = (Vec::<&Scan>::new(), Vec::new());
+    match statement {
+        Statement::Query(query) => visit_scans(&query.node, &mut |scan| scans.push(scan)),
+        Statement::Write(write) => {
+            let Some(column) = catalog.table(write.table).partition_column else { return vec![None] };
+            write.visit_scans(&mut |scan| scans.push(scan));
+            if let Action::Insert(insert) = &write.action {
+                keys = inserted_keys(&insert.source, &insert.cells[column]);
+            }
+        }
+    }
+    let mut unknown = None;
+    for scan in &scans {
+        match &scan.placement {
+            Placement::Replicated => {}
+            Placement::Key(key) => keys.push(key),
+            Placement::All | Placement::PartialGroups => unknown = Some(None),
+        }
+    }
+    // A join on the partitioning columns stays in the partition of the other scan.
+    let key_slot = |scan: &&Scan| Some(scan.first + catalog.table(scan.table).partition_column?);
+    let joined: Vec<Slot> = scans.iter().filter_map(key_slot).collect();
+    keys.retain(|key| !matches!(key, Expr::Slot(slot) if joined.contains(slot)));
+    keys.into_iter().map(|key| Expression::extract(key, variables)).chain(unknown).collect()
+}
+
+/// Returns the expressions whose values an INSERT stores in `cell`.
+fn inserted_keys<'e>(source: &'e Node, cell: &'e Expr) -> Vec<&'e Expr> {
+    let cell = without_checks(cell);
+    let is_cell = |slot: &Slot| *cell == Expr::Slot(*slot);
+    match source {
+        Node::Values { rows, slots } if let Some(at) = slots.iter().position(is_cell) => {
+            rows.iter().map(|row| without_checks(&row[at])).collect()
+        }
+        Node::Project { computed, .. } if let Some((_, key)) = computed.iter().find(|it| is_cell(&it.0)) => {
+            vec![without_checks(key)]
+        }
+        _ => vec![cell],
+    }
+}
+
+/// Skips the casts that only check the range or length of a key.
+fn without_checks(key: &Expr) -> &Expr {
+    let Expr::Call(function, operands) = key else { return key };
+    let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(it) if it.is_integer());
+    let is_check = function.name.starts_with("Length(")
+        || function.name.starts_with("::")
+            && function.parameters.iter().chain([&function.result]).all(is_integer);
+    if is_check { without_checks(&operands[0]) } else { key }
+}
+
+/// The values of a running procedure's variables, and the budget that they share with its statements.
+pub struct Variables<'a> {
+    context: Context<'a>,
+    now_us: i64,
+    random: Random,
+    changed: ChangeSize,
+    /// A buffer for the parameters of a write.
+    arguments: Vec<Datum>,
+}
+
+impl<'a> Variables<'a> {
+    /// Creates `count` variables that are NULL.
+    pub fn new(count: usize, environment: &'a mut Environment<'_>) -> Variables<'a> {
+        let (now_us, random) = (environment.now_us, environment.random);
+        let context =
+            Context::new(Frame { slots: count, caches: 0 }, Partitions::Snapshots(&[]), environment);
+        Variables { context, now_us, random, changed: ChangeSize::default(), arguments: Vec::new() }
+    }
+
+    /// Returns the value of a variable.
+    #[inline]
+    pub fn get(&self, slot: usize) -> &Datum {
+        &self.context.slots[slot]
+    }
+
+    /// Sets a variable. Fails if that exceeds the memory limit.
+    #[inline]
+    pub fn set(&mut self, slot: usize, datum: Datum) -> Result<()> {
+        let Context { slots, budget, .. } = &mut self.context;
+        let variable = &mut slots[slot];
+        if variable.is_large() {
+            budget.release(variable.bytes());
+        }
+        *variable = datum;
+        if variable.is_large() { budget.hold(variable.bytes()) } else { Ok(()) }
+    }
+
+    /// Returns the budget of the whole call.
+    #[inline]
+    pub fn budget(&mut self) -> &mut Budget<'a> {
+        &mut self.context.budget
+    }
+
+    /// Evaluates an expression.
+    #[inline]
+    pub fn evaluate(&mut self, expression: &Expression) -> Result<Datum> {
+        expression.0.value(&mut self.context)
+    }
+
+    /// Evaluates a condition. NULL counts as false.
+    #[inline]
+    pub fn holds(&mut self, condition: &Expression) -> Result<bool> {
+        Ok(condition.0.truth(&mut self.context)? == Some(true))
+    }
+
+    /// Returns the partitions of a statement's keys, given the current values.
+    pub fn key_scopes(&mut self, prepared: &Prepared, ring: &Ring) -> impl Iterator<Item = PartitionScope> {
+        prepared.keys.iter().map(|key| match key.as_ref().map(|key| self.evaluate(key)) {
+            Some(Ok(Datum::Null)) => PartitionScope::Any,
+            Some(Ok(key)) => partition_of(&key, ring).map_or(PartitionScope::All, PartitionScope::One),
+            // The statement reports an error itself if it needs the key.
+            None | Some(Err(_)) => PartitionScope::All,
+        })
+    }
+
+    /// Runs a statement, appends the values of its rows to `cells`, and returns the number of rows that it
+    /// returned or changed. A query stops after `rows_max` rows.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the statement fails. The caller must then roll back the stores.
+    pub fn run(
+        &mut self,
+        prepared: &Prepared,
+        (stores, ring): (&mut [&mut Store], Option<&Ring>),
+        rows_max: u64,
+        cells: &mut Vec<Datum>,
+    ) -> Result<u64> {
+        let Variables { context: Context { slots, budget, .. }, now_us, random, changed, arguments } = self;
+        let (memory_bytes, mut held) = (budget.bytes_max(), 0);
+        let watch = &mut |usage: Usage| {
+            budget.release(std::mem::replace(&mut held, usage.bytes));
+            budget.hold(usage.bytes).and_then(|()| budget.report())
+        };
+        let (now_us, parameters) = (*now_us, &[]);
+        let mut environment =
+            Environment { parameters, now_us, ring, memory_bytes, watch, random: *random, clock: None };
+        let values = prepared.variables.iter().map(|variable| slots[variable.slot].clone());
+        let count = match &prepared.statement {
+            Statement::Query(query) => {
+                let context = &mut Context::new(query.frame, Partitions::Stores(stores), &mut environment);
+                context.slots.iter_mut().zip(values).for_each(|(slot, value)| *slot = value);
+                let mut count = 0;
+                let outcome = query.node.run(context, &mut |context| {
+                    let start = cells.len();
+                    cells.extend(query.slots.iter().map(|slot| context.slots[*slot].clone()));
+                    count += 1;
+                    if count == rows_max {
+                        return Ok(Flow::Stop);
+                    }
+                    context.budget.hold(crate::budget::held_bytes(&cells[start..])).map(|()| Flow::Continue)
+                });
+                outcome.map(|_| count)
+            }
+            Statement::Write(write) => {
+                arguments.clear();
+                arguments.extend(values);
+                environment.parameters = arguments;
+                let mut rows = Vec::new();
+                let count = write.run_returning(stores, &mut environment, changed, &mut rows);
+                rows.into_iter().for_each(|row| cells.extend(row));
+                count
+            }
+        };
+        // A loop would otherwise retain a copy of every row that it reads from disk.
+        stores.iter_mut().for_each(|store| store.release_pins());
+        *random = environment.random;
+        budget.release(held);
+        count
+    }
+}

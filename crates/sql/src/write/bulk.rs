@@ -1,0 +1,129 @@
+//! Bulk loads, as used by COPY. The rows are converted and encoded before the transaction starts, so that it
+//! only has to store them. This allows a larger transaction than other statements get.
+
+use super::{Action, Write, partition_of_row, row_error, storage_error};
+use crate::{
+    Datum, Environment, ErrorKind, Partitions, SqlError, Usage, error::Result, execute::Context, plan::Node,
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableId},
+    record::encode_row,
+    row::{RowBuf, RowRef},
+};
+use tollgate_storage::Store;
+
+/// The size that a row counts at least toward the size limit, which thereby also bounds the row count.
+const ROW_BYTES_MIN: usize = 32;
+
+/// Encoded rows in input order.
+#[derive(Debug, Default)]
+pub(crate) struct BulkRows {
+    /// The concatenated fixed parts and tails.
+    images: RowBuf,
+    rows: Vec<BulkRow>,
+    /// The total size of the rows in all partitions.
+    stored_bytes: usize,
+}
+
+#[derive(Debug)]
+struct BulkRow {
+    line: usize,
+    partition: u16,
+    tail_bytes: u32,
+}
+
+impl Write {
+    /// Turns an INSERT of one row of unbound parameters into a bulk load. `rows` yields the line number and
+    /// the parameter values of each row. The result must run on all partitions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a value is invalid for its column, or if the rows exceed `bytes_max` across all partitions.
+    pub fn into_bulk_load(
+        self,
+        rows: impl Iterator<Item = (usize, Vec<Datum>)>,
+        bytes_max: usize,
+        catalog: &Catalog,
+        environment: &mut Environment<'_>,
+    ) -> Result<Write> {
+        let (
+            Action::Insert(super::Insert { source: Node::Values { rows: casts, slots }, cells, .. }),
+            Some(ring),
+        ) = (&self.action, environment.ring)
+        else {
+            return Err(SqlError::unsupported("a bulk load with this statement"));
+        };
+        let source = |cell| slots.iter().position(|slot| cell == &crate::expression::Expr::Slot(*slot));
+        let cells = Vec::from_iter(cells.iter().map(|cell| source(cell).map_or(cell, |at| &casts[0][at])));
+        let (table, now_us) = (catalog.table(self.table), environment.now_us);
+        let copies = if catalog.is_replicated(self.table) { usize::from(ring.partitions()) } else { 1 };
+        let context = &mut Context::new(self.frame, Partitions::Snapshots(&[]), environment);
+        let (mut bulk, mut values, mut row) = (BulkRows::default(), Vec::new(), RowBuf::default());
+        for (line, parameters) in rows {
+            let at_line = |error: SqlError| error.within(format_args!("line {line}"));
+            context.slots.iter_mut().zip(parameters).for_each(|(slot, value)| *slot = value);
+            for (cell, column) in cells.iter().zip(&table.columns) {
+                let in_column = |error: SqlError| {
+                    error.within(format_args!("line {line}, column {}", column.name.to_lowercase()))
+                };
+                values.push(cell.value(context).map_err(in_column)?.to_value());
+            }
+            encode_row(table, &values, now_us, &mut row.fixed, &mut row.tail)
+                .map_err(|error| at_line(row_error(&error)))?;
+            let partition = table.partition_column.map(|at| partition_of_row(&values[at], table, at, ring));
+            let partition = partition.unwrap_or(Ok(0)).map_err(at_line)? as u16;
+            let bytes = row.fixed.len() + row.tail.len();
+            bulk.stored_bytes += bytes.max(ROW_BYTES_MIN) * copies;
+            if bulk.stored_bytes > bytes_max {
+                return Err(at_line(too_large(bytes_max, copies)));
+            }
+            context.budget.hold(bytes + size_of::<BulkRow>())?;
+            bulk.rows.push(BulkRow { line, partition, tail_bytes: row.tail.len() as u32 });
+            bulk.images.fixed.append(&mut row.fixed);
+            bulk.images.tail.append(&mut row.tail);
+            values.clear();
+        }
+        Ok(Write { action: Action::Bulk(bulk), ..self })
+    }
+}
+
+fn too_large(bytes_max: usize, copies: usize) -> SqlError {
+    let mut message = format!("one transaction cannot load more than {} MiB", bytes_max >> 20);
+    if copies > 1 {
+        message += &format!(" (each row counts {copies} times, because the table is not partitioned)");
+    }
+    SqlError::new(ErrorKind::Limit, message)
+}
+
+impl BulkRows {
+    pub(super) fn store(
+        &self,
+        table: TableId,
+        stores: &mut [&mut Store],
+        environment: &mut Environment<'_>,
+    ) -> Result<u64> {
+        let catalog = stores[0].catalog().clone();
+        let (width, is_stream) = (catalog.table(table).layout.fixed_width, catalog.table(table).is_stream());
+        let copies = if catalog.is_replicated(table) { stores.len() } else { 1 };
+        // The node notices growth only after a delay, so reserve memory for the new rows and the log record.
+        let usage = Usage { rows: 0, bytes: 2 * self.stored_bytes };
+        let mut tails = &self.images.tail[..];
+        for (number, BulkRow { line, partition, tail_bytes }) in self.rows.iter().enumerate() {
+            if number % 1_024 == 0 {
+                (environment.watch)(usage)?;
+            }
+            let (tail, rest) = tails.split_at(*tail_bytes as usize);
+            let row = RowRef { fixed: &self.images.fixed[number * width..][..width], tail };
+            for store in &mut stores[usize::from(*partition)..][..copies] {
+                let stored = match is_stream {
+                    true => store.append(table, row, environment.now_us).map(drop),
+                    false => store.insert(table, row),
+                };
+                stored
+                    .map_err(|it| storage_error(it.into(), &catalog).within(format_args!("line {line}")))?;
+            }
+            tails = rest;
+        }
+        Ok(self.rows.len() as u64)
+    }
+}
