@@ -21,6 +21,9 @@ pub enum Abort {
     /// A SQL statement failed.
     #[error("{0}")]
     Statement(String),
+    /// A PL/pgSQL procedure raised an error and did not catch it.
+    #[error("{}", .0.error)]
+    Exception(Box<crate::plpgsql::Exception>),
     /// The transaction was canceled because it ran for too long.
     #[error("{0}")]
     Interrupted(String),

@@ -50,7 +50,7 @@ pub fn for_table(catalog: &Arc<Catalog>, table: TableId) -> Vec<Procedure> {
 
 /// Returns a stub that fails in-flight calls to a procedure whose table was dropped or changed.
 pub fn retired_stub(procedure: &Procedure) -> Procedure {
-    let text = format!("{}: the table was changed concurrently; try again", procedure.name);
+    let text = format!("{}: the procedure or its table was changed concurrently; try again", procedure.name);
     let reject = move || Err(Abort::Row(text.clone()));
     let code = match procedure.code {
         Code::Single(_) => Code::Single(Box::new(move |_, _, _| reject())),
@@ -94,10 +94,11 @@ fn procedure(catalog: &Arc<Catalog>, table: TableId, action: Action) -> Procedur
     let parameters = parameters.map(|(position, &column)| parameter(def, column, position, action)).collect();
     let procedure = Procedure::new(&format!("{}.{suffix}", def.name), parameters, kind, code);
     if action != Action::Select {
-        return procedure;
+        return procedure.returning([("modified_tuples", tollgate_schema::types::Type::BigInt)]);
     }
     let result_types = vec![def.visible().iter().map(|column| column.column_type).collect()];
-    Procedure { result_types, ..procedure.read_only() }
+    let columns = def.visible().iter().map(|column| (column.name.as_str(), column.column_type));
+    Procedure { result_types, ..procedure.read_only().returning(columns) }
 }
 
 fn parameter(def: &TableDef, column: usize, position: usize, action: Action) -> Parameter {

@@ -7,7 +7,7 @@
 //!
 //! The provided procedures are:
 //! - [`defaults`]: `T.insert`, `T.update`, `T.upsert`, `T.delete` and `T.select` for each table.
-//! - [`sql`]: procedures declared in SQL.
+//! - [`sql`] and [`plpgsql`]: procedures declared in SQL and PL/pgSQL.
 //! - [`loaders`]: VoltDB's bulk loaders.
 //! - [`builtin`]: system tables and system procedures, declared with [`mod@system_call`].
 //! - [`tasks`]: transactions planned at run time, such as ad hoc SQL.
@@ -16,12 +16,14 @@
 
 pub mod abort;
 pub mod builtin;
+pub mod callee;
 pub mod defaults;
 pub mod interrupt;
 pub mod json;
 pub mod loaders;
 pub mod parameter;
 pub mod partitions;
+pub mod plpgsql;
 pub mod procedure;
 pub mod results;
 pub mod sql;

@@ -17,6 +17,7 @@ use crate::{
 use tollgate_schema::{
     codec::params::{ParamError, ParamReader},
     ring::Ring,
+    types::Type,
 };
 
 /// The partitioning of a procedure.
@@ -50,7 +51,11 @@ pub struct Procedure {
     pub name: String,
     pub parameters: Vec<Parameter>,
     /// The column types of each result table, if known. The tables themselves have only physical types.
-    pub result_types: Vec<Vec<tollgate_schema::types::Type>>,
+    pub result_types: Vec<Vec<Type>>,
+    /// The columns of the last result table, or empty if they are unknown. CALL reports them before it runs.
+    pub result_columns: Vec<(String, Type)>,
+    /// The SQL types of the parameters and results of a PL/pgSQL procedure.
+    pub signature: Option<std::sync::Arc<crate::plpgsql::Signature>>,
     /// The parameters that `code` receives, if the server computes them from `parameters` before routing.
     pub prepared_parameters: Option<Vec<Parameter>>,
     pub kind: Kind,
@@ -82,6 +87,8 @@ impl Procedure {
             name: name.to_string(),
             parameters,
             result_types: Vec::new(),
+            result_columns: Vec::new(),
+            signature: None,
             prepared_parameters: None,
             kind,
             read_only: false,
@@ -110,6 +117,7 @@ impl Procedure {
     {
         let code = Code::Single(code.into_code(name.to_string(), names.map(str::to_string)));
         Procedure::new(name, F::parameters(names), Kind::Single { parameter: 0 }, code)
+            .returning(F::RESULT_COLUMNS.iter().copied())
     }
 
     /// Creates a procedure that runs in the partition that the caller specifies.
@@ -127,6 +135,13 @@ impl Procedure {
     {
         let code = Code::Multi(code.into_code(name.to_string(), names.map(str::to_string)));
         Procedure::new(name, F::parameters(names), Kind::Multi, code)
+            .returning(F::RESULT_COLUMNS.iter().copied())
+    }
+
+    /// Declares [`Procedure::result_columns`], for a procedure whose return type does not determine them.
+    pub fn returning<'n>(mut self, columns: impl IntoIterator<Item = (&'n str, Type)>) -> Procedure {
+        self.result_columns = columns.into_iter().map(|(name, it)| (name.to_string(), it)).collect();
+        self
     }
 
     /// Sets the zero-based index of the partitioning parameter.
@@ -200,6 +215,7 @@ impl Procedure {
     note = "expected `fn(&mut Tx<'_>, parameters…) -> Result<T, Abort>` with at most twelve parameters"
 )]
 pub trait Handler<Args, const N: usize>: Send + Sync + 'static {
+    const RESULT_COLUMNS: &'static [(&'static str, Type)];
     fn parameters(names: [&str; N]) -> Vec<Parameter>;
     fn into_code(self, procedure: String, names: [String; N]) -> SingleCode;
 }
@@ -210,6 +226,7 @@ pub trait Handler<Args, const N: usize>: Send + Sync + 'static {
     note = "expected `fn(&mut MultiTx<'_>, parameters…) -> Result<T, Abort>` with at most twelve parameters"
 )]
 pub trait MultiHandler<Args, const N: usize>: Send + Sync + 'static {
+    const RESULT_COLUMNS: &'static [(&'static str, Type)];
     fn parameters(names: [&str; N]) -> Vec<Parameter>;
     fn into_code(self, procedure: String, names: [String; N]) -> MultiCode;
 }
@@ -285,6 +302,7 @@ macro_rules! handlers {
         }
     };
     (@parameters $n:literal; $($arg:ident),*) => {
+        const RESULT_COLUMNS: &'static [(&'static str, Type)] = R::RESULT_COLUMNS;
         fn parameters(names: [&str; $n]) -> Vec<Parameter> {
             let types: [_; $n] = [$(($arg::TYPE, $arg::NULLABLE)),*];
             let parameter = |(name, (column_type, nullable)): (&str, (_, _))| Parameter {

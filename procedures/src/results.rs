@@ -15,12 +15,14 @@ pub use tollgate_schema_macros::ToRow;
 pub struct Results<'a> {
     bytes: &'a mut Vec<u8>,
     tables: u16,
+    /// A text that accompanies the tables in the response.
+    pub app_status_text: Option<String>,
 }
 
 impl<'a> Results<'a> {
     /// Creates a writer that appends to `bytes`.
     pub fn new(bytes: &'a mut Vec<u8>) -> Results<'a> {
-        Results { bytes, tables: 0 }
+        Results { bytes, tables: 0, app_status_text: None }
     }
 
     /// Returns the number of tables written.
@@ -77,6 +79,9 @@ impl<'a> Results<'a> {
          of these, `Rows` collected from a table, or a closure that writes to `Results`"
 )]
 pub trait ToResults {
+    /// The columns of the result, if it is a single table whose columns are fixed.
+    const RESULT_COLUMNS: &'static [(&'static str, Type)] = &[];
+
     fn to_results(self, results: &mut Results<'_>);
 }
 
@@ -96,6 +101,8 @@ macro_rules! scalars {
     ($($rust:ty),*) => {$(
         /// Writes one row with one unnamed column, as VoltDB does for a procedure that returns `long`.
         impl ToResults for $rust {
+            const RESULT_COLUMNS: &'static [(&'static str, Type)] = <$rust as ToRow>::COLUMNS;
+
             #[inline]
             fn to_results(self, results: &mut Results<'_>) {
                 static HEADER: LazyLock<TableHeader> =
@@ -110,6 +117,8 @@ scalars!(i8, i16, i32, i64, f64, bool, Decimal, Timestamp, String, &str);
 
 /// Writes `None` as NULL for a scalar type and as an empty table for a row type.
 impl<R: ToRow> ToResults for Option<R> {
+    const RESULT_COLUMNS: &'static [(&'static str, Type)] = R::COLUMNS;
+
     fn to_results(self, results: &mut Results<'_>) {
         if self.is_some() || !R::NULL_WHEN_MISSING {
             return results.rows(self);
@@ -122,6 +131,8 @@ impl<R: ToRow> ToResults for Option<R> {
 
 /// Writes one table with these rows.
 impl<R: ToRow> ToResults for Vec<R> {
+    const RESULT_COLUMNS: &'static [(&'static str, Type)] = R::COLUMNS;
+
     fn to_results(self, results: &mut Results<'_>) {
         results.rows(self);
     }
@@ -131,6 +142,8 @@ macro_rules! tuples {
     ($($first:ident $($cell:ident)*;)*) => {$(
         /// Writes one row.
         impl<$first: ToCell, $($cell: ToCell),*> ToResults for ($first, $($cell,)*) {
+            const RESULT_COLUMNS: &'static [(&'static str, Type)] = <Self as ToRow>::COLUMNS;
+
             fn to_results(self, results: &mut Results<'_>) {
                 results.rows([self]);
             }

@@ -4,49 +4,79 @@
 
 use crate::{
     abort::Abort,
+    callee::Resolver,
     interrupt::Checkpoint,
     parameter::{Parameter, ParameterError, is_null, value_of},
+    plpgsql,
     procedure::{Code, Kind, Procedure},
     results::Results,
+    transaction::{MultiTx, Tx},
 };
 use smallvec::SmallVec;
 use tollgate_schema::{
     catalog::{Catalog, ProcedureDecl},
-    codec::{ParamReader, RawParam, TableHeader},
+    codec::{ParamReader, RawParam, TableHeader, TableWriter},
     ring::Ring,
     types::Type,
 };
 use tollgate_sql::{
-    ChangeSize, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Query, Script, SqlError,
+    ChangeSize, Column, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Script, SqlError,
     SqlType, Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
 };
 use tollgate_storage::{Store, typed::Access};
+
+pub use tollgate_sql::constraints;
 
 /// A statement's memory limit for sorting, grouping and joining. Matches VoltDB's temporary table limit.
 const MEMORY_BYTES_MAX: usize = 100 << 20;
 
 /// The maximum total size of a call's result tables. It is below the protocol's response size limit.
-const RESULT_BYTES_MAX: usize = 40 << 20;
+pub(crate) const RESULT_BYTES_MAX: usize = 40 << 20;
 
 /// Compiles a declaration's SQL against `catalog`. Returns `None` if the declaration has no SQL.
-pub fn procedure(declaration: &ProcedureDecl, catalog: &Catalog) -> Option<Result<Procedure, SqlError>> {
-    declaration.statements().map(|text| compile(declaration, text, catalog, &PlanBudget::default()))
+pub fn procedure(
+    declaration: &ProcedureDecl,
+    catalog: &Catalog,
+    resolver: Resolver<'_>,
+) -> Option<Result<Procedure, SqlError>> {
+    compile(declaration, false, (catalog, resolver), &PlanBudget::default())
+}
+
+/// Compiles a procedure in either language. `is_new` means that the current request declares it.
+fn compile(
+    declaration: &ProcedureDecl,
+    is_new: bool,
+    (catalog, resolver): (&Catalog, Resolver<'_>),
+    budget: &PlanBudget,
+) -> Option<Result<Procedure, SqlError>> {
+    let procedure = match &declaration.plpgsql {
+        Some(source) => plpgsql::compile(declaration, source, catalog, resolver, budget)
+            .map_err(|error| plpgsql::locate(error, source, is_new)),
+        None => compile_sql(declaration, declaration.statements()?, catalog, budget),
+    };
+    let tables = declaration.partition.iter().map(|clause| catalog.table(clause.table).name.clone());
+    // Prefetch string data too, because an UPDATE copies the whole row.
+    Some(procedure.map(|procedure| Procedure {
+        reads_strings: true,
+        reads_tables: tables.collect(),
+        ..procedure
+    }))
 }
 
 /// Returns an error message if a procedure or view cannot be planned in `after`. Those that were already
 /// broken in `before` are ignored.
-pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
+pub fn broken_by_change(before: &Catalog, after: &Catalog, [old, new]: [Resolver<'_>; 2]) -> Option<String> {
     // A node plans all procedures and views when it loads the catalog, so they share one planning budget.
     let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
-    let plan_error = |declaration: &ProcedureDecl, catalog, budget| {
-        compile(declaration, declaration.statements()?, catalog, budget).err()
-    };
     let procedure = after.procedures.iter().find_map(|declaration| {
-        let was_broken = |existing: &ProcedureDecl| {
-            existing.sql == declaration.sql && plan_error(existing, before, earlier).is_some()
-        };
-        let error =
-            plan_error(declaration, after, budget).filter(|_| !before.procedures.iter().any(was_broken))?;
+        let mut same = before
+            .procedures
+            .iter()
+            .filter(|it| (&it.sql, &it.plpgsql) == (&declaration.sql, &declaration.plpgsql));
+        let error = compile(declaration, same.clone().next().is_none(), (after, new), budget)?.err()?;
+        if same.any(|existing| matches!(compile(existing, false, (before, old), earlier), Some(Err(_)))) {
+            return None;
+        }
         Some(format!("procedure {} would be invalid: {error}", declaration.name))
     });
     let reason = procedure.or_else(|| {
@@ -79,7 +109,7 @@ pub fn view_warnings(catalog: &Catalog) -> impl Iterator<Item = String> {
     errors.map(|error| format!("invalid view: {}", error.message))
 }
 
-fn compile(
+fn compile_sql(
     declaration: &ProcedureDecl,
     text: &str,
     catalog: &Catalog,
@@ -126,7 +156,8 @@ fn compile(
         None => Kind::Multi,
     };
     let parameters = declare_parameters(&plans.parameters);
-    let result_types = plans.statements.iter().map(result_types).collect();
+    let mut tables = Vec::from_iter(plans.statements.iter().map(result_columns));
+    let headers = tables.iter().map(|table| TableHeader::new(table.iter().map(|it| (it.0.as_str(), it.1))));
     let body = Body {
         name: declaration.name.clone(),
         parameters: parameters
@@ -134,16 +165,12 @@ fn compile(
             .cloned()
             .zip(plans.parameters.iter().map(|parameter| parameter.sql_type))
             .collect(),
-        statements: plans.statements.into_iter().map(|statement| (header(&statement), statement)).collect(),
+        statements: headers.zip(plans.statements).collect(),
     };
     let mut procedure = Procedure::new(&declaration.name, parameters, kind, body.into_code(kind));
-    procedure.result_types = result_types;
+    procedure.result_types = tables.iter().map(|table| table.iter().map(|it| it.1).collect()).collect();
+    procedure.result_columns = tables.pop().unwrap_or_default();
     procedure.read_only = !writes;
-    // Prefetch string data too, because an UPDATE copies the whole row.
-    procedure.reads_strings = true;
-    procedure
-        .reads_tables
-        .extend(declaration.partition.iter().map(|clause| catalog.table(clause.table).name.clone()));
     Ok(procedure)
 }
 
@@ -162,19 +189,11 @@ fn declare_parameters(planned: &[tollgate_sql::Parameter]) -> Vec<Parameter> {
     parameters
 }
 
-fn result_types(statement: &Statement) -> Vec<Type> {
-    match statement {
-        Statement::Query(query) => query.columns().iter().map(tollgate_sql::Column::column_type).collect(),
-        Statement::Write(_) => vec![Type::BigInt],
-    }
-}
-
-fn header(statement: &Statement) -> TableHeader {
-    match statement {
-        Statement::Query(query) => TableHeader::new(
-            query.columns().iter().map(|column| (column.name.as_str(), column.column_type())),
-        ),
-        Statement::Write(_) => TableHeader::new([("modified_tuples", Type::BigInt)]),
+/// Returns the columns of a statement's result table.
+fn result_columns(statement: &Statement) -> Vec<(String, Type)> {
+    match statement.columns() {
+        Some(columns) => columns.iter().map(|it| (it.name.clone(), it.column_type())).collect(),
+        None => vec![("modified_tuples".to_string(), Type::BigInt)],
     }
 }
 
@@ -186,62 +205,102 @@ struct Body {
 }
 
 /// The per-call context of the statements.
-struct Call<'a> {
-    parameters: &'a [u8],
+#[derive(Clone, Copy)]
+pub(crate) struct CallContext<'a> {
     now_us: i64,
+    random: tollgate_sql::Random,
     ring: Option<&'a Ring>,
     checkpoint: Checkpoint<'a>,
+}
+
+impl<'a> CallContext<'a> {
+    pub(crate) fn single(tx: &mut Tx<'a>) -> CallContext<'a> {
+        CallContext {
+            now_us: Access::now_us(tx),
+            random: tx.sql_random(),
+            ring: None,
+            checkpoint: tx.checkpoint(),
+        }
+    }
+
+    pub(crate) fn multi(tx: &mut MultiTx<'a>) -> CallContext<'a> {
+        CallContext {
+            now_us: tx.now_us(),
+            random: tx.sql_random(),
+            ring: Some(tx.ring()),
+            checkpoint: tx.checkpoint(),
+        }
+    }
+
+    /// Returns the callback that enforces cancellation and the node's memory limit.
+    pub(crate) fn watch(self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<'a> {
+        // Reserve memory lazily. Short calls finish before `watch` is invoked, so they never touch the pool.
+        let (checkpoint, mut memory) = (self.checkpoint, None);
+        move |usage| {
+            checkpoint.check_canceled();
+            let Some(resize) = memory.get_or_insert_with(|| checkpoint.memory()) else { return Ok(()) };
+            resize(usage.bytes).map_err(|reason| SqlError::new(ErrorKind::Limit, reason))
+        }
+    }
+
+    pub(crate) fn environment(
+        self,
+        parameters: &'a [Datum],
+        watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
+    ) -> Environment<'a> {
+        let CallContext { now_us, random, ring, .. } = self;
+        Environment { parameters, now_us, random, clock: None, ring, memory_bytes: MEMORY_BYTES_MAX, watch }
+    }
 }
 
 impl Body {
     fn into_code(self, kind: Kind) -> Code {
         if kind == Kind::Multi {
-            return Code::Multi(Box::new(move |tx, parameters, results| {
-                let call = Call {
-                    parameters,
-                    now_us: tx.now_us(),
-                    ring: Some(tx.ring()),
-                    checkpoint: tx.checkpoint(),
-                };
-                self.run(tx.stores(), &call, results)
+            return Code::Multi(Box::new(move |tx, bytes, results| {
+                self.run(CallContext::multi(tx), tx.stores(), bytes, results)
             }));
         }
-        Code::Single(Box::new(move |tx, parameters, results| {
-            let call =
-                Call { parameters, now_us: Access::now_us(tx), ring: None, checkpoint: tx.checkpoint() };
-            self.run(&mut [tx.store_mut()], &call, results)
+        Code::Single(Box::new(move |tx, bytes, results| {
+            self.run(CallContext::single(tx), &mut [tx.store_mut()], bytes, results)
         }))
     }
 
     fn run(
         &self,
+        call: CallContext<'_>,
         stores: &mut [&mut Store],
-        call: &Call<'_>,
+        bytes: &[u8],
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
-        // Reserve memory lazily. Short calls finish before `watch` is invoked, so they never touch the pool.
-        let mut memory = None;
-        let watch = &mut |usage: Usage| {
-            call.checkpoint.check_canceled();
-            let Some(resize) = memory.get_or_insert_with(|| call.checkpoint.memory()) else { return Ok(()) };
-            resize(usage.bytes).map_err(|reason| SqlError::new(ErrorKind::Limit, reason))
-        };
-        let (parameters, now_us, ring) = (&mut SmallVec::new(), call.now_us, call.ring);
-        self.read(call.parameters, parameters)?;
-        let environment =
-            &mut Environment { parameters, now_us, ring, memory_bytes: MEMORY_BYTES_MAX, watch };
+        let (parameters, watch) = (&mut SmallVec::new(), &mut call.watch());
+        self.read(bytes, parameters)?;
+        let environment = &mut call.environment(parameters, watch);
         let (mut size, mut bytes_left) = (ChangeSize::default(), RESULT_BYTES_MAX);
         for (header, statement) in &self.statements {
             call.checkpoint.check_canceled();
-            match statement {
-                Statement::Query(query) => {
-                    write_query_result(query, header, (stores, environment), &mut bytes_left, results)?
-                }
+            let (mut returned, mut outcome) = (Vec::new(), Ok(()));
+            let count = match statement {
+                Statement::Query(_) => 0,
                 Statement::Write(write) => {
-                    let rows = write.run(stores, environment, &mut size)?;
-                    results.one_row(header, |row| _ = row.put_i64(rows as i64));
+                    write.run_returning(stores, environment, &mut size, &mut returned)?
                 }
-            }
+            };
+            let Some(columns) = statement.columns() else {
+                results.one_row(header, |row| _ = row.put_i64(count as i64));
+                continue;
+            };
+            results.table(header, |table| {
+                outcome = match statement {
+                    Statement::Query(query) => query.visit(Partitions::Stores(stores), environment, |row| {
+                        write_row(table, columns, || row.data(), bytes_left)
+                    }),
+                    Statement::Write(_) => returned
+                        .iter()
+                        .try_for_each(|row| write_row(table, columns, || row.iter(), bytes_left)),
+                };
+                bytes_left = bytes_left.saturating_sub(table.len());
+            });
+            outcome?;
         }
         Ok(())
     }
@@ -253,14 +312,7 @@ impl Body {
             return Err(ParameterError::count(&self.name, self.parameters.len(), reader.total()));
         }
         for (position, (parameter, sql_type)) in self.parameters.iter().enumerate() {
-            // Fast path: decode integers without the intermediate `RawParam` and `Value`.
-            let mut ahead = reader;
-            let fits = |number: &i64| match sql_type {
-                SqlType::Integer => number.unsigned_abs() <= i32::MAX as u64,
-                other => *other == SqlType::BigInt,
-            };
-            if let Some(number) = ahead.take_integer().filter(fits) {
-                reader = ahead;
+            if let Some(number) = take_integer(&mut reader, *sql_type) {
                 data.push(Datum::Integer(number));
                 continue;
             }
@@ -272,39 +324,42 @@ impl Body {
     }
 }
 
-fn write_query_result(
-    query: &Query,
-    header: &TableHeader,
-    (stores, environment): (&[&mut Store], &mut Environment<'_>),
-    bytes_left: &mut usize,
-    results: &mut Results<'_>,
+/// Appends a row to a result table that may have up to `bytes_max` bytes.
+#[inline]
+fn write_row<'d, I: Iterator<Item = &'d Datum>>(
+    table: &mut TableWriter<'_>,
+    columns: &[Column],
+    row: impl Fn() -> I,
+    bytes_max: usize,
 ) -> Result<(), SqlError> {
-    let mut outcome = Ok(());
-    results.table(header, |table| {
-        outcome = query.visit(Partitions::Stores(stores), environment, |row| {
-            // Columns may share one large value, so a single row can be far larger than the limit.
-            let fits = row.data().map(Datum::bytes).sum::<usize>() <= RESULT_BYTES_MAX;
-            if fits {
-                table.row(|cells| {
-                    query
-                        .columns()
-                        .iter()
-                        .zip(row.data())
-                        .for_each(|(column, datum)| column.put(datum, cells))
-                });
-            }
-            if !fits || table.len() > *bytes_left {
-                let message = format!(
-                    "the result exceeds {} MiB; narrow the query with WHERE or LIMIT",
-                    RESULT_BYTES_MAX >> 20
-                );
-                return Err(SqlError::new(ErrorKind::Limit, message));
-            }
-            Ok(())
-        });
-        *bytes_left = bytes_left.saturating_sub(table.len());
-    });
-    outcome
+    // Columns may share one large value, so a single row can be far larger than the limit.
+    let fits = row().map(Datum::bytes).sum::<usize>() <= RESULT_BYTES_MAX;
+    if fits {
+        columns.iter().zip(row()).try_for_each(|(column, datum)| column.check(datum))?;
+        table.row(|cells| columns.iter().zip(row()).for_each(|(column, datum)| column.put(datum, cells)));
+    }
+    if !fits || table.len() > bytes_max {
+        return Err(result_too_large());
+    }
+    Ok(())
+}
+
+pub(crate) fn result_too_large() -> SqlError {
+    let message =
+        format!("the result exceeds {} MiB; narrow the query with WHERE or LIMIT", RESULT_BYTES_MAX >> 20);
+    SqlError::new(ErrorKind::Limit, message)
+}
+
+/// Decodes the next parameter if it is an integer that fits `to`. This is a fast path that avoids the
+/// intermediate `RawParam` and `Value`.
+#[inline(always)]
+pub(crate) fn take_integer(reader: &mut ParamReader<'_>, to: SqlType) -> Option<i64> {
+    let fits = |number: &i64| match to {
+        SqlType::Integer => number.unsigned_abs() <= i32::MAX as u64,
+        other => other == SqlType::BigInt,
+    };
+    let mut ahead = *reader;
+    ahead.take_integer().filter(fits).inspect(|_| *reader = ahead)
 }
 
 /// Converts a parameter to type `to`, or returns the reason why it is invalid. `Unknown` keeps the

@@ -5,6 +5,7 @@
 
 use crate::{
     abort::Abort,
+    interrupt::Checkpoint,
     procedure::Procedure,
     system_call::{SystemCall, system_call},
     transaction::{MultiTx, Tx},
@@ -55,6 +56,16 @@ pub trait Task: Send {
     /// partitions in order. A single-partition task is rolled back and runs again if its writes reach an
     /// entity copy in another partition.
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort>;
+
+    /// Like [`Task::run`], for a task that polls `checkpoint`. If it takes long, it is rolled back and runs
+    /// again on a dedicated thread.
+    fn run_preemptibly(
+        &mut self,
+        stores: &mut [&mut Store],
+        _checkpoint: Checkpoint<'_>,
+    ) -> Result<Vec<i64>, Abort> {
+        self.run(stores)
+    }
 }
 
 type Shared = Arc<Mutex<dyn Task>>;
@@ -88,11 +99,16 @@ impl Tasks {
         Ticket { tasks: self, number, task }
     }
 
-    fn run(&self, number: i64, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
+    fn run(
+        &self,
+        number: i64,
+        checkpoint: Checkpoint<'_>,
+        stores: &mut [&mut Store],
+    ) -> Result<Vec<i64>, Abort> {
         let waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner).tasks.get(&number).cloned();
         let task = waiting.ok_or_else(|| Abort::Internal(format!("unknown task {number}")))?;
-        // The lock is uncontended. Poisoning is harmless because a task that panicked is not restarted.
-        task.lock().unwrap_or_else(PoisonError::into_inner).run(stores)
+        // The lock is uncontended. Poisoning is harmless because only a task that expects it is restarted.
+        task.lock().unwrap_or_else(PoisonError::into_inner).run_preemptibly(stores, checkpoint)
     }
 }
 
@@ -120,13 +136,17 @@ pub fn procedures(tasks: &Arc<Tasks>) -> [Procedure; 5] {
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::system(move |tx: &mut Tx<'_>, call| tasks.run(number(call), &mut [tx.store_mut()]))
+        Procedure::system(move |tx: &mut Tx<'_>, call| {
+            tasks.run(number(call), tx.checkpoint(), &mut [tx.store_mut()])
+        })
     }
     fn everywhere<C: SystemCall<Answer = Vec<i64>> + 'static>(
         tasks: Arc<Tasks>,
         number: fn(C) -> i64,
     ) -> Procedure {
-        Procedure::system_multi(move |tx: &mut MultiTx<'_>, call| tasks.run(number(call), tx.stores()))
+        Procedure::system_multi(move |tx: &mut MultiTx<'_>, call| {
+            tasks.run(number(call), tx.checkpoint(), tx.stores())
+        })
     }
     [
         in_partition(tasks.clone(), |ReadTaskInPartition { number }| number).read_only().bounded(),

@@ -134,6 +134,11 @@ impl<'a> Tx<'a> {
         z ^ (z >> 31)
     }
 
+    /// Returns the generator for the SQL of this transaction. Each call returns the same sequence.
+    pub(crate) fn sql_random(&self) -> tollgate_sql::Random {
+        tollgate_sql::Random::new(self.seed.into())
+    }
+
     /// Returns a handle for cancellation checks.
     pub fn checkpoint(&self) -> Checkpoint<'a> {
         Checkpoint(self.interrupt, self.number)
@@ -233,6 +238,19 @@ impl<'a> MultiTx<'a> {
     /// Makes the transaction cancelable. See [`Tx::interrupted_by`].
     pub fn interrupted_by(self, interrupt: &'a Interrupt, number: u64) -> MultiTx<'a> {
         MultiTx { interrupt, number, ..self }
+    }
+
+    /// Like [`Tx::sql_random`]. Transactions with the same timestamp hold different partitions.
+    pub(crate) fn sql_random(&self) -> tollgate_sql::Random {
+        let first = self.held.iter().next().map_or(0, u128::from);
+        tollgate_sql::Random::new((first + 1) << 64 | u128::from(self.seed))
+    }
+
+    /// Changes the seed, so that later handles to a partition do not repeat the random numbers of earlier
+    /// ones.
+    pub fn reseed(&mut self) {
+        let first = self.held.iter().next().expect("a transaction holds a partition");
+        self.seed = self.partition(first.into()).random();
     }
 
     /// Returns the recorded decision.

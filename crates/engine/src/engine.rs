@@ -97,6 +97,7 @@ impl Engine {
         assert!(partitions.iter().map(|it| it.id).eq(0..ring.partitions()), "expected all partitions");
         for (partition, id) in partitions.iter_mut().zip(0..) {
             partition.store_mut().set_partition(ring.clone(), id);
+            partition.store_mut().enforce_constraints(tollgate_procedures::sql::constraints::compile);
         }
         let counters = Counters::new(registry.get().procedures().len());
         let slot = |partition: Partition| Slot {
@@ -175,6 +176,7 @@ impl Engine {
         if state.position.index > self.pipeline.committed.index.max(slot.snapshot_index) {
             slot.snapshot_index = state.position.index;
             state.store.set_partition(self.ring.clone(), id);
+            state.store.enforce_constraints(tollgate_procedures::sql::constraints::compile);
             self.step_down();
             self.pipeline.abandon_pending();
             self.notify(id, PartitionEvent::Snapshot(state));

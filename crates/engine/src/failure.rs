@@ -1,7 +1,11 @@
 //! A protocol-independent description of a failed call. Each front end converts it to its own error format.
 
 use std::fmt;
-use tollgate_procedures::{Abort, parameter::ParameterError};
+use tollgate_procedures::{
+    Abort,
+    parameter::ParameterError,
+    plpgsql::{Cause, Exception},
+};
 use tollgate_schema::catalog::Catalog;
 use tollgate_storage::WriteError;
 
@@ -45,6 +49,8 @@ pub struct Failure {
     pub parameter: Option<InvalidParameter>,
     /// The reason, without the parameter's name.
     pub text: String,
+    /// The error of a PL/pgSQL procedure, which `text` summarizes.
+    pub exception: Option<Box<Exception>>,
 }
 
 /// The handle and failure of a call.
@@ -52,7 +58,7 @@ pub type FailedCall = (i64, Failure);
 
 impl Failure {
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Failure {
-        Failure { kind, parameter: None, text: text.into() }
+        Failure { kind, parameter: None, text: text.into(), exception: None }
     }
 
     /// Creates the failure of a write that is rejected because of `shortage`.
@@ -69,12 +75,26 @@ impl Failure {
                 kind: FailureKind::Parameter,
                 parameter: Some(InvalidParameter { name, position }),
                 text: reason,
+                exception: None,
             },
             Abort::Parameter(error) => Failure::new(FailureKind::Parameter, error.to_string()),
             Abort::Write(WriteError::NoSpace) => Failure::new(FailureKind::NoSpace, abort.to_string()),
             Abort::Write(error) => Failure::new(FailureKind::Constraint, error.message(catalog)),
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
             Abort::Statement(text) => Failure::new(FailureKind::Statement, text),
+            Abort::Exception(exception) => {
+                let kind = match exception.cause {
+                    Cause::Raised => FailureKind::Aborted,
+                    Cause::Constraint => FailureKind::Constraint,
+                    Cause::Statement | Cause::Fatal => FailureKind::Statement,
+                };
+                Failure {
+                    kind,
+                    parameter: None,
+                    text: exception.error.to_string(),
+                    exception: Some(exception),
+                }
+            }
             Abort::Interrupted(text) => Failure::new(FailureKind::Interrupted, text),
             Abort::Unavailable(text) => {
                 Failure::new(FailureKind::Unavailable, format!("not applied: {text}"))

@@ -6,6 +6,7 @@
 pub(crate) mod compiled;
 mod pack_check;
 mod shared;
+mod sql_procedures;
 
 pub use pack_check::check_pack;
 pub use shared::SharedRegistry;
@@ -26,13 +27,12 @@ use tollgate_casework::{
 use tollgate_procedures::{
     builtin, defaults, loaders,
     procedure::Procedure,
-    sql,
     tasks::{self, Tasks},
     transaction::{RULES_MAX, RuleEvaluator},
 };
 use tollgate_rules::{
     CompiledCatalog, PackError, Policies, Policy, compile::pack_schema, deploy::conflicts::Conflict,
-    model_store::ModelSet,
+    model_store::ModelSet, runtime::callee::SharedTokenKey,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
@@ -207,6 +207,7 @@ pub struct Registry {
     models: ModelSet,
     event_readers: EventReaders,
     token_columns: Option<Arc<TokenColumns>>,
+    token_key: SharedTokenKey,
     /// Planning errors of SQL procedures, by procedure name. Callers receive these errors.
     sql_errors: FxHashMap<String, String>,
     tasks: Arc<Tasks>,
@@ -265,6 +266,7 @@ impl Registry {
             models: ModelSet::default(),
             event_readers: EventReaders::new(),
             token_columns: None,
+            token_key: SharedTokenKey::default(),
             sql_errors: FxHashMap::default(),
             tasks: Arc::default(),
             warnings: Vec::new(),
@@ -308,6 +310,8 @@ impl Registry {
             .extend(&mut catalog)
             .map_err(|(file, error)| RegistryError::Ddl { schema: file.to_string(), error })?;
         self.warnings.extend(warnings.iter().map(|(file, warning)| format!("schema {file}, {warning}")));
+        let ignored = crate::checks::remove_invalid(&mut catalog.tables[usize::from(first)..]);
+        self.warnings.extend(ignored.iter().map(|warning| format!("schema {name}: {warning}")));
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {
             return Err(RegistryError::Reserved { schema: name.to_string(), table: table.name.clone() });
@@ -345,21 +349,6 @@ impl Registry {
             self.push(procedure, Origin::Sql, None);
         }
         Ok(self)
-    }
-
-    /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
-    /// takes precedence.
-    fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
-        let (mut procedures, mut errors) = (Vec::new(), FxHashMap::default());
-        for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
-            match sql::procedure(declared, &self.catalog) {
-                Some(Ok(procedure)) => procedures.push(Arc::new(procedure)),
-                Some(Err(error)) => drop(errors.insert(declared.name.clone(), error.to_string())),
-                None => {}
-            }
-        }
-        self.sql_errors = errors;
-        procedures
     }
 
     /// Registers the reader that displays and explains the events of a compiled procedure.
@@ -421,8 +410,8 @@ impl Registry {
         let tables = match origin {
             Origin::Schema(schema) => self.tables_of(schema),
             // Decisions are stored in system tables.
-            Origin::Pack => self.tables_of(0),
-            Origin::Table | Origin::Sql | Origin::Retired => Vec::new(),
+            Origin::Pack | Origin::Sql => self.tables_of(0),
+            Origin::Table | Origin::Retired => Vec::new(),
         };
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
@@ -474,6 +463,7 @@ impl Registry {
 
     fn with_tables(&self, catalog: Arc<Catalog>) -> Registry {
         let mut next = Registry::empty(catalog);
+        next.token_key = self.token_key.clone();
         next.event_readers = self.event_readers.clone();
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
@@ -623,21 +613,6 @@ impl Registry {
         self.check_packs(catalog)
     }
 
-    /// Checks that a requested schema change does not break SQL procedures or views. Breakage caused by
-    /// schema files is reported by [`Registry::warnings`] instead, so that the server can still start.
-    pub(crate) fn check_sql(&self, before: &Catalog, after: &Catalog) -> Result<(), RegistryError> {
-        let is_new = |declared: &&ProcedureDecl| {
-            declared.sql.is_some() && before.procedures.iter().all(|existing| existing.name != declared.name)
-        };
-        let is_taken = |declared: &&ProcedureDecl| {
-            self.find(&declared.name).is_some_and(|id| self.get(id).origin != Origin::Sql)
-        };
-        if let Some(declared) = after.procedures.iter().filter(is_new).find(is_taken) {
-            return Err(RegistryError::DuplicateProcedure(declared.name.clone()));
-        }
-        sql::broken_by_change(before, after).map_or(Ok(()), |reason| Err(RegistryError::Sql(reason)))
-    }
-
     fn check_packs(&self, catalog: &CompiledCatalog) -> Result<(), RegistryError> {
         let mut names: Vec<(&str, &str)> = Vec::new();
         for (pack, compiled) in catalog.packs() {
@@ -725,7 +700,12 @@ impl Registry {
     pub fn warnings(&self) -> Vec<String> {
         let missing =
             self.catalog.procedures.iter().filter_map(|declared| self.unavailable_reason(&declared.name));
-        self.warnings.iter().cloned().chain(missing).chain(sql::view_warnings(&self.catalog)).collect()
+        self.warnings
+            .iter()
+            .cloned()
+            .chain(missing)
+            .chain(tollgate_procedures::sql::view_warnings(&self.catalog))
+            .collect()
     }
 
     /// Returns the compiler warnings for the stored packs. Each line names its pack.

@@ -13,7 +13,7 @@ use crate::{
     stored_models,
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tollgate_procedures::{abort::Abort, builtin::logs, procedure::Kind, tasks::Task};
+use tollgate_procedures::{abort::Abort, builtin::logs, procedure::Kind, sql::constraints, tasks::Task};
 use tollgate_rules::{
     CompiledCatalog, PackError,
     compile::{pack_schema, shadow},
@@ -92,12 +92,12 @@ const RULESETS: &str = "TOLLGATE_RULESETS";
 
 impl SchemaChange {
     /// Plans the change described by the DDL in `text`. Also returns warnings about ignored clauses.
-    pub fn by_ddl(
+    pub fn by_ddl<'a>(
         registry: &Registry,
-        text: &str,
+        text: impl Into<ddl::Input<'a>>,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let mut after = (**registry.catalog()).clone();
+        let (mut after, text) = ((**registry.catalog()).clone(), text.into());
         let warnings = ddl::change(&mut after, text)?;
         pack_schema::drop_unused_topics(registry.catalog(), &mut after);
         topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
@@ -175,7 +175,7 @@ impl SchemaChange {
 
     /// Makes the change delete the records of every topic that the DDL in `text` drops. `logs_of` maps a
     /// topic name to its log IDs.
-    pub fn delete_records(&mut self, text: &str, logs_of: impl Fn(&str) -> [i64; 2]) {
+    pub fn delete_records(&mut self, text: ddl::Input<'_>, logs_of: impl Fn(&str) -> [i64; 2]) {
         let dropped = ddl::dropped_topics(&self.before, text);
         let stays = |name: &str| {
             self.after.topics.iter().any(|topic| topic.name == name)
@@ -212,6 +212,9 @@ impl SchemaChange {
     ) -> Result<SchemaChange, SchemaChangeError> {
         let after = registry.with_derived_tables(&before, Arc::new(after).into());
         registry.check(&after)?;
+        if let Some(reason) = constraints::broken_by_change(&before, &after) {
+            return Err(SchemaChangeError::Declaration(reason));
+        }
         if declared.is_none() {
             check_row_cost(&before, &after).map_err(SchemaChangeError::Declaration)?;
             registry.check_sql(&before, &after)?;

@@ -68,10 +68,11 @@ impl Writer<'_, '_> {
         let registry = self.registry;
         if !statement.word().starts_with("EXEC") {
             let (name, sql) = (statement.word(), Some(statement.text.to_string()));
-            let declaration =
-                ProcedureDecl { name, directed: false, partition: None, allow: Vec::new(), class: None, sql };
-            let procedure =
-                sql::procedure(&declaration, registry.catalog()).expect("the declaration contains SQL")?;
+            let declaration = ProcedureDecl { name, sql, ..ProcedureDecl::default() };
+            let procedure = sql::procedure(&declaration, registry.catalog(), &|name| {
+                Err(format!("cannot call {name} here"))
+            })
+            .expect("the declaration contains SQL")?;
             return self.call(&procedure, None, &[]);
         }
         let (name, values) = ddl::parse_call(statement.rest()).map_err(Abort::Row)?;

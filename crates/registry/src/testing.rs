@@ -63,12 +63,14 @@ pub struct Database {
 impl Database {
     /// Creates an empty database.
     pub fn new(registry: Registry) -> Database {
+        registry.set_token_key(&TokenKey::for_test_cases());
         let ring = Arc::new(Ring::new(PARTITIONS));
         let catalog = registry.catalog().clone();
         let tables = if registry.schemas() > 1 { registry.tables_of(1) } else { Vec::new() };
         let store = |partition| {
             let mut store = Store::new(catalog.clone());
             store.set_partition(ring.clone(), partition);
+            store.enforce_constraints(tollgate_procedures::sql::constraints::compile);
             store
         };
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();

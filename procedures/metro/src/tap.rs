@@ -97,9 +97,12 @@ fn with_money<T>(prefix: &str, cents: i32, consume: impl FnOnce(&[&str]) -> T) -
 }
 
 static HEADER: LazyLock<TableHeader> =
-    LazyLock::new(|| TableHeader::new([("card_accepted", Type::TinyInt), ("message", VARCHAR_DEFAULT)]));
+    LazyLock::new(|| TableHeader::new(TapResponse::RESULT_COLUMNS.iter().copied()));
 
 impl ToResults for TapResponse {
+    const RESULT_COLUMNS: &'static [(&'static str, Type)] =
+        &[("card_accepted", Type::TinyInt), ("message", VARCHAR_DEFAULT)];
+
     #[inline]
     fn to_results(self, results: &mut Results<'_>) {
         results.one_row(&HEADER, |row| self.put_message(row.put_i8(self.accepted())));

@@ -112,6 +112,6 @@ impl Job {
         self.savepoints.truncate(first);
         // Producers do not receive result tables.
         self.replies.bytes.truncate(replies_end);
-        outcome.map(|(_, decision)| decision)
+        outcome.map(|(.., decision)| decision)
     }
 }

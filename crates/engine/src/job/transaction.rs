@@ -143,8 +143,12 @@ impl Job {
         session: Option<(PartitionId, &[u8])>,
     ) -> Result<Decision, Rollback> {
         let (start, parameters) = (response::begin_success(&mut self.replies.bytes), request.parameters());
-        let (tables, decision) = self.execute(request, parameters)?;
-        response::end_success(&mut self.replies.bytes, start, request.call.handle, tables);
+        let (tables, text, decision) = self.execute(request, parameters)?;
+        let (bytes, handle) = (&mut self.replies.bytes, request.call.handle);
+        match text {
+            None => response::end_success(bytes, start, handle, tables),
+            Some(text) => response::end_success_with_text(bytes, start, handle, tables, &text),
+        }
         let reply = &self.replies.bytes[start..];
         // Small pipelined calls can have very large replies.
         if reply.len() > limits::UNRESERVED_REPLY_BYTES_MAX {
@@ -170,13 +174,14 @@ impl Job {
     }
 
     /// Runs a procedure and updates the entity copies. Returns the number of result tables appended to the
-    /// replies, and the decision. On error, the caller must roll back the writes and discard those tables.
+    /// replies, the application status text and the decision. On error, the caller must roll back the writes
+    /// and discard those tables.
     #[inline]
     pub(super) fn execute(
         &mut self,
         request: &Request<'_>,
         parameters: &[u8],
-    ) -> Result<(u16, Decision), Rollback> {
+    ) -> Result<(u16, Option<String>, Decision), Rollback> {
         let Request { registered, batch, scope, .. } = *request;
         let (time_us, is_all) = (self.next_timestamp_us(scope, request.now_us), self.is_all(scope));
         let guard = |store: &mut Store, scope| {
@@ -218,6 +223,7 @@ impl Job {
         };
         running.finish();
         let (tables, mut violation, mut has_copy_changes) = (results.tables(), None, false);
+        let text = results.app_status_text;
         for &id in &scope.ids {
             let store = self.partition(id).store_mut();
             violation = violation.or(store.unguard());
@@ -228,6 +234,8 @@ impl Job {
             // Report `NoSpace` even if the procedure returned a different error, so that the client knows
             // that a retry can succeed.
             Some(WriteError::NoSpace) => {}
+            // Only this error keeps the plaintext out of the dead letter.
+            Some(WriteError::NoToken { .. }) if matches!(request.call.payload_kind, PayloadKind::Ingest) => {}
             Some(WriteError::Replicated { .. }) if request.call.target == Target::All && !is_all => {
                 return Err(self.restart_with(scope, PartitionSet::all(self.ring.partitions())));
             }
@@ -238,7 +246,7 @@ impl Job {
             self.deliver_copies(request)?;
         }
         check_effect_bytes(self.effect_bytes(scope))?;
-        Ok((tables, decision))
+        Ok((tables, text, decision))
     }
 
     fn deliver_copies(&mut self, request: &Request<'_>) -> Result<(), Rollback> {

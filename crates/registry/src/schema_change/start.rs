@@ -4,7 +4,7 @@
 //! preserved unless the files also change the same object.
 
 use super::{SchemaChange, SchemaChangeError, TopicTransfer, stored_declarations};
-use crate::{registry::Registry, stored_models};
+use crate::{checks, registry::Registry, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
     CompiledCatalog,
@@ -52,7 +52,26 @@ impl SchemaChange {
         configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (mut declared, mut last) = (ddl::declarations(registry.declared()), stored_declarations(store));
+        SchemaChange::by_declared(registry, registry.declared(), store, configured_us, now_us)
+    }
+
+    /// Returns the registry's declarations without the CHECK constraints that cannot be added to `stores`
+    /// yet, and a warning for each. They are tried again at the next start.
+    pub fn applicable_schemas(registry: &Registry, stores: &[&Store], now_us: i64) -> (Catalog, Vec<String>) {
+        let (mut schemas, last) = (Catalog::clone(registry.declared()), stored_declarations(stores[0]));
+        let warnings = checks::postpone(&mut schemas, &last, stores, registry.is_upgrading(), now_us);
+        (schemas, warnings)
+    }
+
+    /// Plans like [`SchemaChange::by_schemas`], given the result of [`SchemaChange::applicable_schemas`].
+    pub fn by_declared(
+        registry: &Registry,
+        schemas: &Catalog,
+        store: &Store,
+        configured_us: i64,
+        now_us: i64,
+    ) -> Result<Option<SchemaChange>, SchemaChangeError> {
+        let (mut declared, mut last) = (ddl::declarations(schemas), stored_declarations(store));
         update_inline_models(&mut last, registry.declared());
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
@@ -76,7 +95,7 @@ impl SchemaChange {
             !pack_keys.contains(&key) || [&last, &declared].iter().any(|it| it.get(&key) == present.get(&key))
         };
         let plan = || {
-            let mut after = ddl::declare_except(&before, registry.declared(), &applied, &additive_only)?;
+            let mut after = ddl::declare_except(&before, schemas, &applied, &additive_only)?;
             inherit_attachments(&before, &mut after, now_us);
             let topics = TopicTransfer::apply(&before, registry.declared(), &mut after, is_free);
             let change = SchemaChange::new(registry, before.clone(), after, Some(record), now_us)?;

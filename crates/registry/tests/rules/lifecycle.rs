@@ -50,10 +50,10 @@ impl Node {
         change.retained_packs().to_vec()
     }
 
-    fn change<T: ?Sized>(
+    fn change<T>(
         &mut self,
-        plan: impl Fn(&Registry, &T, i64) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError>,
-        input: &T,
+        plan: impl Fn(&Registry, T, i64) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError>,
+        input: T,
     ) {
         self.now_us += 1;
         let (mut change, _) =

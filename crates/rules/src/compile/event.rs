@@ -67,8 +67,11 @@ impl PolicyCompiler<'_> {
             return None;
         }
         let time = self.column(table, &definition.time)?;
-        if table.columns[time].column_type != Type::Timestamp {
-            let message = format!("time column {} must be a TIMESTAMP", definition.time.get_ref());
+        // Decisions find their events by time, so the column must not round it.
+        let is_rounded = table.columns[time].declared_type().is_restricted();
+        if table.columns[time].column_type != Type::Timestamp || is_rounded {
+            let detail = if is_rounded { " without a precision" } else { "" };
+            let message = format!("time column {} must be a TIMESTAMP{detail}", definition.time.get_ref());
             self.diagnostics.error(definition.time.span().start, message);
         }
         let label_columns = definition.label.iter().chain(&definition.later);

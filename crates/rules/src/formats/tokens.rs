@@ -34,6 +34,7 @@ pub const INVALID_NUMBER: &str =
 pub const NO_KEY: &str = "no token key is configured; set token_key_file in the server configuration";
 
 /// The secret key for tokenization. It does not implement `Debug`, so it cannot be logged.
+#[derive(Clone)]
 pub struct TokenKey(hmac::Key);
 
 impl TokenKey {

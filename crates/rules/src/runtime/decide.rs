@@ -47,7 +47,10 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
         let policy = policy.clone();
         let decide = move |tx: &mut MultiTx<'_>, parameters: &[u8], results: &mut Results<'_>| {
             Buffers::with(|buffers| {
-                decide_multi_partition(&policy, tx, parameters, buffers, |decided, scratch| {
+                decide_multi_partition(&policy, tx, parameters, buffers, |decided, hits, scratch| {
+                    if let Some(hits) = hits {
+                        decided.count(&policy, hits);
+                    }
                     write_response(&policy.outputs, &header, decided, scratch, results)
                 })
             })
@@ -57,8 +60,9 @@ pub(crate) fn decision_procedure(policy: &Arc<Policy>) -> Procedure {
     let mut procedure = Procedure::new(&policy.trigger.procedure, policy.event.fields().to_vec(), kind, code);
     procedure.prepared_parameters =
         policy.event.has_computed_inputs().then(|| policy.event.parameters.clone());
-    let result_types = policy.outputs.response_columns().map(|(_, field)| policy.event.type_of(field));
-    procedure.result_types = vec![result_types.collect()];
+    let columns = policy.outputs.response_columns().map(|(name, field)| (name, policy.event.type_of(field)));
+    procedure = procedure.returning(columns);
+    procedure.result_types = vec![procedure.result_columns.iter().map(|column| column.1).collect()];
     procedure.rules = policy.logic.rules.iter().take(RULES_MAX).map(|rule| rule.name.clone()).collect();
     procedure.reads_tables = vec![policy.event.table_name.clone()];
     // Mark multi-partition calls as bounded so that slow ones are not restarted. A restart would not help
@@ -149,18 +153,20 @@ fn decide_single_partition(
         &hits,
         &mut buffers.text,
     )?;
+    decided.count(policy, &hits);
     tx.decided(decided.for_counters(&hits));
     respond(&decided, &mut buffers.text);
     buffers.reclaim(&mut decided);
     Ok(())
 }
 
-fn decide_multi_partition(
+/// Decides an event without counting it. Unless the event is a retry, `respond` also receives the rule hits.
+pub(super) fn decide_multi_partition(
     policy: &Policy,
     tx: &mut MultiTx<'_>,
     parameters: &[u8],
     buffers: &mut Buffers,
-    respond: impl FnOnce(&IdentifiedDecision<'_>, &mut String),
+    respond: impl FnOnce(&IdentifiedDecision<'_>, Option<&[u16]>, &mut String),
 ) -> Result<(), Abort> {
     let mut event = event_parameters::read_event(
         &policy.event,
@@ -171,7 +177,7 @@ fn decide_multi_partition(
     )?;
     let home = home_partition(&policy.event, tx, &event)?;
     if let Some(stored) = check_retry_everywhere(policy, tx, home, &event)? {
-        respond(&stored, &mut buffers.text);
+        respond(&stored, None, &mut buffers.text);
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
@@ -183,7 +189,7 @@ fn decide_multi_partition(
     drop(held);
     persist(policy, partitions, &decided, &hits, &mut buffers.text)?;
     tx.decision = decided.for_counters(&hits);
-    respond(&decided, &mut buffers.text);
+    respond(&decided, Some(&hits), &mut buffers.text);
     buffers.reclaim(&mut decided);
     Ok(())
 }
@@ -399,10 +405,8 @@ fn persist(
     decision_ids::record(policy, partitions, home, id, decision)?;
     late_events::alert_on_changes(policy, partitions, home, later_decisions, decided)?;
     side_effects::apply(policy, partitions, decided, hits)?;
-    // Delivery can restart the transaction, which must not count the decision twice.
-    partitions.deliver_copies()?;
-    policy.count(&decision.event, decision.decided_us, decision.evaluation.outcome, hits);
-    Ok(())
+    // Delivery can restart the transaction, so it must precede the counting of the decision.
+    partitions.deliver_copies()
 }
 
 fn response_header(event_table: &EventTable, outputs: &Outputs) -> TableHeader {
@@ -427,6 +431,11 @@ fn write_response(
 }
 
 impl IdentifiedDecision<'_> {
+    /// Records the decision in the policy's statistics.
+    fn count(&self, policy: &Policy, hits: &[u16]) {
+        policy.count(&self.decision.event, self.decision.decided_us, self.decision.evaluation.outcome, hits);
+    }
+
     /// Summarizes the decision for procedure statistics. `hits` holds the indexes of the matched rules that
     /// are not muted.
     #[inline(always)]

@@ -5,6 +5,7 @@
 
 pub mod backfill;
 pub mod buffers;
+pub mod callee;
 pub mod cases;
 mod cells;
 pub mod decide;

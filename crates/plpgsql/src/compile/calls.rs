@@ -1,0 +1,122 @@
+//! Calls of the host's routines: `CALL name(…)`, `PERFORM name(…)` and `SELECT … FROM name(…)`.
+
+use super::{Binding, Compiler, Cursor, Result, Routine, Scope, Token, sql::Text, tokens::top_level};
+use crate::program::{Action, Slot, Sql, Value};
+use tollgate_schema::suggest::did_you_mean;
+use tollgate_sql::{Datum, embedded::Expression};
+
+/// Consumes a possibly qualified name and the opening parenthesis of its arguments.
+fn routine_name(cursor: &mut Cursor<'_>) -> Result<String> {
+    let mut parts = vec![cursor.name("a policy name")?];
+    while cursor.accept(".") {
+        parts.push(cursor.name("a policy name")?);
+    }
+    cursor.expect("(").map(|()| parts.join("."))
+}
+
+impl Compiler<'_> {
+    /// Compiles `name(arguments) [INTO targets]` after CALL.
+    pub(super) fn call_statement(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let results = self.call(cursor)?;
+        if !cursor.accept("INTO") {
+            return Ok(());
+        }
+        let (first, bindings) = (cursor.peek(), self.variables(cursor)?);
+        self.assign_slots(first, &bindings, &results)
+    }
+
+    /// Compiles `name(arguments)`, and returns the slots of its result.
+    pub(super) fn call(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Slot>> {
+        let (first, name) = (cursor.peek(), routine_name(cursor)?);
+        let routine = (self.resolver)(&name).map_err(|reason| first.error(reason))?;
+        self.invoke(cursor, first, &routine)
+    }
+
+    /// Compiles a query whose only source is a routine. For any other query, the inner result is an error,
+    /// with the resolver's message if the query has the form of a call.
+    pub(super) fn query_with_call(
+        &mut self,
+        tokens: &[Token<'_>],
+    ) -> Result<std::result::Result<Sql, Option<String>>> {
+        let from = top_level(tokens).find(|at| tokens[*at].is("FROM") && !tokens[at - 1].is("DISTINCT"));
+        let (list, source) = match from {
+            Some(at) if tokens[0].is_any(&["SELECT", "PERFORM"]) => (&tokens[1..at], &tokens[at + 1..]),
+            None if tokens[0].is("PERFORM") => (&[][..], &tokens[1..]),
+            _ => return Ok(Err(None)),
+        };
+        let cursor = &mut Cursor::new(source);
+        let Ok(name) = routine_name(cursor) else { return Ok(Err(None)) };
+        let results = match (self.resolver)(&name) {
+            Ok(routine) => self.invoke(cursor, source[0], &routine)?,
+            // With any other qualifier, the name cannot be a built-in function.
+            Err(reason)
+                if name.contains('.')
+                    && !["pg_catalog.", "information_schema."].iter().any(|it| name.starts_with(it)) =>
+            {
+                return Err(source[0].error(reason));
+            }
+            Err(reason) => return Ok(Err(Some(reason))),
+        };
+        let has_alias = cursor.accept("AS") || cursor.rest.len() == 1;
+        let label = if has_alias {
+            Some(cursor.name("an alias")?)
+        } else {
+            name.rsplit('.').next().map(String::from)
+        };
+        if !cursor.rest.is_empty() {
+            return Err(cursor.expected("the end of the query after a policy call"));
+        }
+        let names = results.iter().map(|slot| (self.scalars[*slot].name.clone(), Binding::Scalar(*slot)));
+        self.scopes.push(Scope { label, is_loop: false, names: names.collect() });
+        let mut text = Text::new(tokens[0], "SELECT");
+        match list.len() <= 1 && list.iter().all(|token| token.is("*")) {
+            true => self.write_fields(&mut text, &results, ",")?,
+            false => self.write(&mut text, list)?,
+        }
+        self.scopes.pop();
+        self.prepare(text, &[]).map(Ok)
+    }
+
+    /// Compiles positional and named arguments through the closing parenthesis, and emits the call.
+    fn invoke(&mut self, cursor: &mut Cursor<'_>, first: Token<'_>, routine: &Routine) -> Result<Vec<Slot>> {
+        let names = routine.parameters.iter().map(|parameter| parameter.name.as_str());
+        let (mut given, mut count, mut has_names) = (Vec::from_iter(names.clone().map(|_| None)), 0, false);
+        while !cursor.accept(")") {
+            if count > 0 {
+                cursor.expect(",")?;
+            }
+            let start = cursor.peek();
+            let position = if cursor.ahead(1).is_any(&["=>", ":="]) {
+                let (name, _) = (cursor.name("a parameter name")?, cursor.take());
+                has_names = true;
+                names.clone().position(|known| known.eq_ignore_ascii_case(&name)).ok_or_else(|| {
+                    start.error(format!(
+                        "the policy has no parameter {name}{}",
+                        did_you_mean(&name, names.clone())
+                    ))
+                })?
+            } else if has_names {
+                return Err(start.error("a positional argument cannot follow a named one"));
+            } else if count == given.len() {
+                return Err(start.error(format!("too many arguments: the policy takes {count}")));
+            } else {
+                count
+            };
+            let parameter = &routine.parameters[position];
+            if given[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
+                return Err(start.error(format!("parameter {} is specified more than once", parameter.name)));
+            }
+            count += 1;
+        }
+        let arguments = given.into_iter().zip(&routine.parameters).map(|(value, parameter)| match value {
+            Some(value) => Ok(value),
+            None if parameter.has_default => {
+                Ok(Value::new(Expression::literal(Datum::Null), parameter.sql_type))
+            }
+            None => Err(first.error(format!("the policy needs an argument for {}", parameter.name))),
+        });
+        let arguments = arguments.collect::<Result<_>>()?;
+        self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });
+        routine.columns.iter().map(|column| self.allocate(&column.name, column.sql_type, None)).collect()
+    }
+}

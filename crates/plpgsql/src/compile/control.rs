@@ -1,0 +1,231 @@
+//! Statement lists and control structures: blocks, conditionals and loops.
+
+use super::{
+    Binding, Compiler, Cursor, Result, Scope, Token,
+    sql::{Text, VERBS},
+};
+use crate::program::{Action, Block, Destination, Flow, Iteration, Slot, Statement, Value};
+use tollgate_sql::{Datum, SqlType, embedded::Expression};
+
+/// The maximum nesting depth of control structures, which are compiled and run recursively.
+const NESTING_MAX: usize = 40;
+
+/// The first words of unsupported statements, with the remedy.
+const UNSUPPORTED: [(&[&str], &str); 5] = [
+    (&["EXECUTE"], "write the statement directly, with variables in place of its values"),
+    (&["OPEN", "FETCH", "MOVE", "CLOSE"], "instead of a cursor, use FOR … IN query LOOP or RETURN QUERY"),
+    (
+        &["COMMIT", "ROLLBACK", "SAVEPOINT", "START"],
+        "each call is one transaction, which an exception rolls back",
+    ),
+    (&["CREATE", "ALTER", "DROP"], "change the schema in a separate request"),
+    (&["LOCK"], "each call is already serializable"),
+];
+
+pub(super) fn reject_unsupported(first: Token<'_>) -> Result<()> {
+    let Some((_, remedy)) = UNSUPPORTED.iter().find(|(words, _)| first.is_any(words)) else { return Ok(()) };
+    Err(first.error(format!("{} is not supported in a procedure; {remedy}", first.text.to_ascii_uppercase())))
+}
+
+impl Compiler<'_> {
+    /// Compiles the outermost block.
+    pub(super) fn body(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        if !cursor.peek().is_any(&["<<", "DECLARE", "BEGIN"]) {
+            return Err(cursor.expected("DECLARE or BEGIN"));
+        }
+        self.labeled(cursor)?;
+        cursor.accept(";");
+        cursor.expect_end()
+    }
+
+    /// Compiles statements up to the keyword that ends or continues the enclosing structure.
+    pub(super) fn list(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Statement>> {
+        if self.nesting == NESTING_MAX {
+            return Err(cursor
+                .peek()
+                .error(format!("statements can be nested at most {NESTING_MAX} levels deep")));
+        }
+        let outer = std::mem::take(&mut self.statements);
+        self.nesting += 1;
+        while !cursor.peek().is_any(&["END", "ELSE", "ELSIF", "ELSEIF", "WHEN", "EXCEPTION", ""]) {
+            self.budget.hold(size_of::<Statement>())?;
+            match cursor.peek() {
+                first if first.is_any(&["IF", "CASE"]) => self.conditional(cursor),
+                first if first.is_any(&["<<", "DECLARE", "BEGIN", "LOOP", "WHILE", "FOR", "FOREACH"]) => {
+                    self.labeled(cursor)
+                }
+                _ => self.simple_statement(cursor),
+            }?;
+            cursor.expect(";")?;
+        }
+        self.nesting -= 1;
+        Ok(std::mem::replace(&mut self.statements, outer))
+    }
+
+    fn simple_statement(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let first = cursor.peek();
+        let action = if cursor.ahead(1).is_any(&[":=", "=", ".", "["]) {
+            return self.assignment(cursor);
+        } else if first.is_any(&VERBS) {
+            self.sql_statement(cursor.until(&[], "a statement")?)?
+        } else if first.is("PERFORM") {
+            Action::Sql(self.query(cursor.until(&[], "a query")?)?, Destination::Discard)
+        } else if first.is_any(&["EXIT", "CONTINUE"]) {
+            self.jump(cursor)?
+        } else if cursor.accept("RETURN QUERY") {
+            match self.sql_statement(Self::sql_tokens(cursor, &[])?)? {
+                action @ Action::Sql(_, Destination::Caller(_)) => action,
+                _ => {
+                    return Err(first.error("RETURN QUERY needs a statement that returns rows, without INTO"));
+                }
+            }
+        } else if cursor.accept("RETURN") {
+            if !cursor.peek().is_any(&[";", "END"]) {
+                return Err(
+                    first.error("RETURN takes no value in a procedure; use an OUT parameter or RETURN QUERY")
+                );
+            }
+            Action::Jump(Flow::Return, None)
+        } else if first.is("RAISE") {
+            self.raise(cursor)?
+        } else if cursor.accept("ASSERT") {
+            let condition = self.condition(cursor, &[","])?;
+            Action::Assert(
+                condition,
+                cursor.accept(",").then(|| self.value(cursor, &[], SqlType::Text)).transpose()?,
+            )
+        } else if cursor.accept("GET") {
+            return self.diagnostics(cursor);
+        } else if cursor.accept("CALL") {
+            return self.call_statement(cursor);
+        } else if cursor.accept("NULL") {
+            return Ok(());
+        } else {
+            return reject_unsupported(first).and(Err(cursor.expected("a statement")));
+        };
+        self.emit(first, action);
+        Ok(())
+    }
+
+    /// Compiles `EXIT | CONTINUE [label] [WHEN condition]`.
+    fn jump(&mut self, cursor: &mut Cursor<'_>) -> Result<Action> {
+        let first = cursor.take();
+        let label = (!cursor.peek().is_any(&[";", "WHEN"])).then(|| cursor.name("a label")).transpose()?;
+        let depth =
+            self.scopes.iter().rposition(|it| if label.is_some() { it.label == label } else { it.is_loop });
+        let flow = match (depth, label) {
+            (Some(depth), _) if first.is("EXIT") => Flow::Exit(depth),
+            (Some(depth), _) if self.scopes[depth].is_loop => Flow::Continue(depth),
+            (_, Some(label)) => return Err(first.error(format!("no enclosing loop has the label {label}"))),
+            (_, None) => return Err(first.error(format!("{} cannot be used outside a loop", first.text))),
+        };
+        Ok(Action::Jump(flow, cursor.accept("WHEN").then(|| self.condition(cursor, &[])).transpose()?))
+    }
+
+    /// Compiles IF or CASE.
+    fn conditional(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let (first, mut branches) = (cursor.take(), Vec::new());
+        let is_case = first.is("CASE");
+        let subject = (is_case && !cursor.accept("WHEN")).then(|| self.case_subject(cursor)).transpose()?;
+        while branches.is_empty()
+            || cursor.choose(if is_case { &["WHEN"] } else { &["ELSIF", "ELSEIF"] }).is_some()
+        {
+            branches.push((self.branch_condition(cursor, subject)?, self.list(cursor)?));
+        }
+        let otherwise =
+            if cursor.accept("ELSE") { Some(self.list(cursor)?) } else { (!is_case).then(Vec::new) };
+        self.emit(first, Action::Branch { branches, otherwise });
+        cursor.expect(if is_case { "END CASE" } else { "END IF" })
+    }
+
+    /// Stores the expression after CASE in a variable, so that it is evaluated once.
+    fn case_subject(&mut self, cursor: &mut Cursor<'_>) -> Result<Slot> {
+        let (first, value) = (cursor.peek(), self.value(cursor, &["WHEN"], SqlType::Text)?);
+        let slot = self.allocate("", value.sql_type, None)?;
+        let target = self.target(first, Binding::Scalar(slot), value.sql_type)?;
+        self.emit(first, Action::Assign(target, value));
+        cursor.expect("WHEN").map(|()| slot)
+    }
+
+    fn branch_condition(&mut self, cursor: &mut Cursor<'_>, subject: Option<Slot>) -> Result<Value> {
+        let tokens = cursor.until(&["THEN"], "an expression")?;
+        if !cursor.accept("THEN") {
+            return Err(tokens[0].error("expected THEN after this condition"));
+        }
+        let Some(subject) = subject else { return self.condition(&mut Cursor::new(tokens), &[]) };
+        let mut text = Text::new(tokens[0], "SELECT");
+        self.write_slot(&mut text, subject)?;
+        self.write(text.push("IN ("), tokens)?;
+        text.push(")");
+        self.value_of(text, SqlType::Boolean)
+    }
+
+    /// Compiles a block or a loop, with its optional labels.
+    fn labeled(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let label = cursor.accept("<<").then(|| cursor.name("a label")).transpose()?;
+        label.iter().try_for_each(|_| cursor.expect(">>"))?;
+        let (first, depth) = (cursor.peek(), self.scopes.len());
+        let is_loop = !first.is_any(&["DECLARE", "BEGIN"]);
+        self.scopes.push(Scope { label: label.clone(), is_loop, names: Vec::new() });
+        let action = if is_loop {
+            let iteration = Box::new(self.iteration(cursor)?);
+            cursor.expect("LOOP")?;
+            Action::Loop { depth, iteration, body: self.list(cursor)? }
+        } else {
+            // The declarations are emitted before the block, so its handlers do not catch their errors.
+            while !cursor.accept("BEGIN") {
+                if !cursor.accept("DECLARE") {
+                    self.declaration(cursor).and_then(|()| cursor.expect(";"))?;
+                }
+            }
+            let (body, error) = (self.list(cursor)?, self.scalars.len());
+            Action::Block(Block { depth, body, error, handlers: self.handlers(cursor)? })
+        };
+        self.scopes.pop();
+        self.emit(first, action);
+        cursor.expect(if is_loop { "END LOOP" } else { "END" })?;
+        if cursor.peek().is_name() && Some(cursor.peek().name()) == label {
+            cursor.take();
+        }
+        Ok(())
+    }
+
+    /// Compiles the part of a loop before the keyword LOOP.
+    fn iteration(&mut self, cursor: &mut Cursor<'_>) -> Result<Iteration> {
+        let target = cursor.ahead(1);
+        if cursor.accept("WHILE") {
+            self.condition(cursor, &["LOOP"]).map(Iteration::While)
+        } else if cursor.accept("FOREACH") {
+            let binding = self.variable(cursor)?;
+            cursor.expect("IN ARRAY")?;
+            let (first, array) = (cursor.peek(), self.value(cursor, &["LOOP"], SqlType::Text)?);
+            let element = array.sql_type.element().ok_or_else(|| first.error("FOREACH needs an array"))?;
+            Ok(Iteration::Elements(self.target(target, binding, element)?, array))
+        } else if !cursor.accept("FOR") {
+            Ok(Iteration::While(Value::new(Expression::literal(Datum::Boolean(true)), SqlType::Boolean)))
+        } else if { *cursor }.until(&["LOOP"], "a variable")?.iter().any(|token| token.is("..")) {
+            self.range(cursor)
+        } else {
+            let bindings = self.variables(cursor)?;
+            cursor.expect("IN")?;
+            let sql = self.query(Self::sql_tokens(cursor, &["LOOP"])?)?;
+            Ok(Iteration::Rows(self.row(target, &bindings, sql.prepared.columns())?, sql))
+        }
+    }
+
+    /// Compiles `name IN [REVERSE] first .. last [BY step]`.
+    fn range(&mut self, cursor: &mut Cursor<'_>) -> Result<Iteration> {
+        let name = cursor.name("a variable name")?;
+        cursor.expect("IN")?;
+        let (is_reverse, first) =
+            (cursor.accept("REVERSE"), self.value_as(cursor, &[".."], SqlType::Integer)?);
+        cursor.expect("..")?;
+        let last = self.value_as(cursor, &["BY", "LOOP"], SqlType::Integer)?;
+        let step = match cursor.accept("BY") {
+            true => self.value_as(cursor, &["LOOP"], SqlType::Integer)?,
+            false => Value::new(Expression::literal(Datum::Integer(1)), SqlType::Integer),
+        };
+        let variable = self.declare_scalar(&name, SqlType::Integer)?;
+        Ok(Iteration::Range { variable, bounds: Box::new([first, last, step]), is_reverse })
+    }
+}

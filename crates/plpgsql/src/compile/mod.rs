@@ -1,0 +1,128 @@
+//! The compiler. It reads a body once, by recursive descent, and plans each piece of SQL as it reaches it.
+
+mod calls;
+mod control;
+mod raise;
+mod sql;
+mod tokens;
+mod variables;
+
+use crate::program::{Action, Program, Slot, SqlParameter, Statement};
+use std::collections::BTreeSet;
+use tokens::{Cursor, Token, tokenize};
+use tollgate_schema::{
+    catalog::Catalog,
+    plpgsql::{ParameterDecl, ParameterMode, Plpgsql},
+};
+use tollgate_sql::{Column, PlanBudget, SqlError, SqlType};
+use variables::{Binding, DataType, Record, Scalar, Scope};
+
+type Result<T> = std::result::Result<T, SqlError>;
+
+/// A routine of the host that a procedure can call. It returns one row.
+pub struct Routine {
+    /// The number that identifies it to [`Host::call`](crate::Host::call).
+    pub id: usize,
+    /// The parameters. NULL is passed for an omitted one.
+    pub parameters: Vec<SqlParameter>,
+    pub columns: Vec<Column>,
+}
+
+/// Finds a routine by name, or returns an error message.
+pub type Resolver<'a> = &'a mut dyn FnMut(&str) -> std::result::Result<Routine, String>;
+
+/// Compiles a procedure against `catalog`.
+///
+/// # Errors
+///
+/// Returns the first error in any branch, with its position in the text that declared the procedure.
+pub fn compile(
+    name: &str,
+    source: &Plpgsql,
+    catalog: &Catalog,
+    resolver: Resolver<'_>,
+    budget: &PlanBudget,
+) -> Result<Program> {
+    let program =
+        Program { name: name.to_string(), key_parameters: Some(BTreeSet::new()), ..Program::default() };
+    let mut compiler = Compiler {
+        catalog,
+        resolver,
+        budget,
+        program,
+        scalars: Vec::new(),
+        records: Vec::new(),
+        scopes: vec![Scope { label: Some(name.to_ascii_lowercase()), ..Scope::default() }],
+        statements: Vec::new(),
+        first_line: source.body.at.line,
+        nesting: 0,
+        caught: None,
+    };
+    source.parameters.iter().try_for_each(|parameter| compiler.parameter(parameter))?;
+    // The defaults are compiled first, because they cannot refer to parameters.
+    for (slot, parameter) in source.parameters.iter().enumerate() {
+        compiler.bind(parameter.name.clone(), Binding::Scalar(slot));
+        compiler.bind(format!("${}", slot + 1), Binding::Scalar(slot));
+    }
+    compiler.program.found = compiler.declare_scalar("found", SqlType::Boolean)?;
+    compiler.program.row_count = compiler.allocate("", SqlType::BigInt, None)?;
+    let tokens = tokenize(&source.body)?;
+    budget.hold(size_of_val(&tokens[..]))?;
+    let cursor = &mut Cursor::new(&tokens);
+    compiler
+        .body(cursor)
+        .map_err(|it| SqlError { position: it.position.or(Some(cursor.peek().at)), ..it })?;
+    let Compiler { program, scalars, statements, .. } = compiler;
+    let is_argument = |slot: &Slot| *slot < source.parameters.len() && !scalars[*slot].is_assigned;
+    let key_parameters = program.key_parameters.filter(|keys| keys.iter().all(is_argument));
+    Ok(Program { slots: scalars.len(), body: statements, key_parameters, ..program })
+}
+
+struct Compiler<'c> {
+    catalog: &'c Catalog,
+    resolver: Resolver<'c>,
+    budget: &'c PlanBudget,
+    program: Program,
+    /// The declaration of each slot.
+    scalars: Vec<Scalar>,
+    records: Vec<Record>,
+    /// The enclosing blocks and loops. The first scope holds the parameters.
+    scopes: Vec<Scope>,
+    /// The statements of the innermost list so far.
+    statements: Vec<Statement>,
+    first_line: u32,
+    /// The number of enclosing statement lists.
+    nesting: usize,
+    /// The first slot of the error that the enclosing handler caught.
+    caught: Option<Slot>,
+}
+
+impl Compiler<'_> {
+    fn parameter(&mut self, ParameterDecl { name, mode, type_name, default }: &ParameterDecl) -> Result<()> {
+        let tokens = tokenize(type_name)?;
+        // As in PostgreSQL, the length or precision of a parameter's type has no effect.
+        let DataType::Scalar(sql_type, _) = self.data_type(&tokens[..tokens.len() - 1])? else {
+            return Err(tokens[0].error("a parameter cannot be a record; declare one for each field"));
+        };
+        let slot = self.allocate(name, sql_type, None)?;
+        if let Some(default) = default {
+            let tokens = tokenize(default)?;
+            let cursor = &mut Cursor::new(&tokens);
+            let value = self.value_as(cursor, &[], sql_type)?;
+            cursor.expect_end()?;
+            self.program.defaults.push((self.scalars[slot].target(slot, Vec::new()), value));
+        }
+        let (signature, has_default) = (&mut self.program.signature, default.is_some());
+        signature.parameters.push(SqlParameter { name: name.clone(), mode: *mode, sql_type, has_default });
+        if *mode != ParameterMode::In {
+            let unnamed = name.starts_with('$').then(|| format!("column{}", signature.output.len() + 1));
+            signature.output.push(Column::new(unnamed.as_ref().unwrap_or(name), sql_type));
+        }
+        Ok(())
+    }
+
+    /// Appends a statement that begins with the token `first`.
+    fn emit(&mut self, first: Token<'_>, action: Action) {
+        self.statements.push(Statement { line: first.at.line - self.first_line + 1, action });
+    }
+}

@@ -1,0 +1,126 @@
+//! Error handling: RAISE, exception handlers and GET DIAGNOSTICS.
+
+use super::{Compiler, Cursor, Result};
+use crate::{
+    conditions,
+    program::{Action, ERROR_FIELDS, Handler, RAISE_OPTIONS, Raise, Value},
+};
+use tollgate_schema::lexer::Kind;
+use tollgate_sql::{Datum, SqlType, embedded::Expression};
+
+/// Consumes a condition name or `SQLSTATE 'code'`. Returns it as written, and its SQLSTATE.
+fn condition(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
+    cursor.accept("SQLSTATE");
+    let name = cursor.peek().value();
+    let sqlstate = conditions::sqlstate(&name).map(String::from);
+    let sqlstate =
+        sqlstate.ok_or_else(|| cursor.expected("a known condition name or a five-character SQLSTATE"))?;
+    cursor.take();
+    Ok((name, sqlstate))
+}
+
+/// Splits a format string at each `%`. A doubled one stands for itself.
+fn split_format(format: &str) -> Vec<String> {
+    let (mut letters, mut pieces, mut piece) = (format.chars().peekable(), Vec::new(), String::new());
+    while let Some(letter) = letters.next() {
+        match letter == '%' && letters.next_if_eq(&'%').is_none() {
+            true => pieces.push(std::mem::take(&mut piece)),
+            false => piece.push(letter),
+        }
+    }
+    pieces.push(piece);
+    pieces
+}
+
+impl Compiler<'_> {
+    /// Compiles `RAISE [level] ['format', arguments | condition] [USING option = value, …]`.
+    pub(super) fn raise(&mut self, cursor: &mut Cursor<'_>) -> Result<Action> {
+        const LEVELS: [&str; 6] = ["EXCEPTION", "WARNING", "NOTICE", "INFO", "LOG", "DEBUG"];
+        let first = cursor.take();
+        if cursor.peek().is(";") {
+            let error = || first.error("RAISE without a message can be used only in an exception handler");
+            return self.caught.map(|_| Action::Reraise).ok_or_else(error);
+        }
+        let severity =
+            cursor.choose(&LEVELS).filter(|level| *level > 0).map_or("ERROR", |level| LEVELS[level]);
+        let mut raise = Box::new(Raise { severity, ..Raise::default() });
+        if cursor.peek().kind == Kind::String {
+            let parts =
+                std::iter::from_fn(|| (cursor.peek().kind == Kind::String).then(|| cursor.take().value()));
+            raise.format = split_format(&String::from_iter(parts));
+            while cursor.accept(",") {
+                raise.arguments.push(self.value(cursor, &[",", "USING"], SqlType::Text)?);
+            }
+            let (wanted, given) = (raise.format.len() - 1, raise.arguments.len());
+            if wanted != given {
+                return Err(
+                    first.error(format!("RAISE needs one argument per %: expected {wanted}, got {given}"))
+                );
+            }
+        } else if !cursor.peek().is("USING") {
+            let name = Expression::literal(Datum::text(condition(cursor)?.0));
+            raise.options[0] = Some(Value::new(name, SqlType::Text));
+        }
+        let mut separator = "USING";
+        while cursor.accept(std::mem::replace(&mut separator, ",")) {
+            let name = cursor.peek();
+            let option =
+                cursor.choose(&RAISE_OPTIONS).ok_or_else(|| cursor.expected(&RAISE_OPTIONS.join(" or ")))?;
+            cursor.expect_assignment()?;
+            if name.is("ERRCODE") && cursor.peek().kind == Kind::String && cursor.ahead(1).is_any(&[",", ";"])
+            {
+                condition(&mut { *cursor })?;
+            }
+            let earlier = raise.options[option].replace(self.value(cursor, &[","], SqlType::Text)?);
+            if earlier.is_some() || name.is("MESSAGE") && !raise.format.is_empty() {
+                return Err(name.error(format!("the {} of RAISE is specified twice", RAISE_OPTIONS[option])));
+            }
+        }
+        Ok(Action::Raise(raise))
+    }
+
+    /// Compiles the optional EXCEPTION section of a block. The error's fields take the next free slots.
+    pub(super) fn handlers(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Handler>> {
+        let mut handlers = Vec::new();
+        if !cursor.accept("EXCEPTION") {
+            return Ok(handlers);
+        }
+        let outer = self.caught.replace(self.scalars.len());
+        for name in ["sqlstate", "sqlerrm"].into_iter().chain(std::iter::repeat("")).take(ERROR_FIELDS.len())
+        {
+            self.declare_scalar(name, SqlType::Text)?;
+        }
+        cursor.expect("WHEN")?;
+        while handlers.is_empty() || cursor.accept("WHEN") {
+            let mut conditions = Vec::new();
+            while conditions.is_empty() || cursor.accept("OR") {
+                conditions.push(if cursor.accept("OTHERS") { None } else { Some(condition(cursor)?.1) });
+            }
+            cursor.expect("THEN")?;
+            handlers.push(Handler { conditions, body: self.list(cursor)? });
+        }
+        self.caught = outer;
+        Ok(handlers)
+    }
+
+    /// Compiles `[CURRENT | STACKED] DIAGNOSTICS variable = item, …` after GET.
+    pub(super) fn diagnostics(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let (items, first_slot) = match (cursor.peek(), cursor.choose(&["STACKED", "CURRENT"]), self.caught) {
+            (_, Some(0), Some(slot)) => (&ERROR_FIELDS[..], slot),
+            (word, Some(0), None) => {
+                return Err(word.error("STACKED can be used only in an exception handler"));
+            }
+            _ => (&["ROW_COUNT"][..], self.program.row_count),
+        };
+        cursor.expect("DIAGNOSTICS")?;
+        loop {
+            let (first, binding) = (cursor.peek(), self.variable(cursor)?);
+            cursor.expect_assignment()?;
+            let item = cursor.choose(items).ok_or_else(|| cursor.expected(&items.join(" or ")))?;
+            self.assign_slot(first, binding, first_slot + item)?;
+            if !cursor.accept(",") {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,405 @@
+//! Declarations, name resolution and assignment.
+
+use super::{Compiler, Cursor, Result, Token, sql::Text};
+use crate::program::{Action, Guard, Row, Slot, Target, Value};
+use tollgate_schema::{lexer::Kind, suggest::did_you_mean};
+use tollgate_sql::{
+    Column, Function, SqlError, SqlType,
+    embedded::Expression,
+    postgres::{self, Coercion, Modifier},
+};
+
+/// The maximum number of variables and record fields in a procedure.
+const SLOTS_MAX: usize = 4_096;
+
+/// The names of a block or loop.
+#[derive(Default)]
+pub(super) struct Scope {
+    pub(super) label: Option<String>,
+    pub(super) is_loop: bool,
+    pub(super) names: Vec<(String, Binding)>,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Binding {
+    Scalar(Slot),
+    /// An index into [`Compiler::records`].
+    Record(usize),
+}
+
+/// A variable or record field.
+pub(super) struct Scalar {
+    pub(super) name: String,
+    pub(super) sql_type: SqlType,
+    modifier: Option<Modifier>,
+    is_constant: bool,
+    is_not_null: bool,
+    pub(super) is_assigned: bool,
+    /// The check that precedes each use, for a field of a RECORD.
+    pub(super) guard: Option<Guard>,
+}
+
+impl Scalar {
+    pub(super) fn target(&self, slot: Slot, casts: Vec<Function>) -> Target {
+        let modifier = self.modifier.map(|modifier| (modifier, self.sql_type));
+        Target { slot, casts, modifier, not_null: self.is_not_null.then(|| self.name.as_str().into()) }
+    }
+}
+
+/// A RECORD or %ROWTYPE variable.
+pub(super) struct Record {
+    pub(super) name: String,
+    /// See [`Guard::shape`]. A %ROWTYPE variable has none, because its fields are fixed.
+    pub(super) shape: Option<Slot>,
+    /// The fields as of the latest assignment in the text.
+    pub(super) fields: Vec<Slot>,
+    /// The fields of all assignments so far. Those with the same name and type share a slot.
+    known: Vec<Slot>,
+}
+
+pub(super) enum DataType {
+    Scalar(SqlType, Option<Modifier>),
+    Row(Vec<Column>),
+    Record,
+}
+
+/// Returns the casts for an assignment. A string can be assigned to any type, and is then parsed.
+pub(super) fn casts(from: SqlType, to: SqlType) -> Result<Vec<Function>> {
+    let is_string = |sql_type: SqlType| sql_type.element().unwrap_or(sql_type).is_string();
+    let coercion = if is_string(from) { Coercion::Explicit } else { Coercion::Assignment };
+    if !postgres::can_cast(from, to, coercion) {
+        // PostgreSQL converts all other values through their text, which can succeed for these types.
+        if matches!(from, SqlType::Json | SqlType::Jsonb) || from.is_integer() && to == SqlType::Boolean {
+            return Ok(casts(from, SqlType::Text)?.into_iter().chain(casts(SqlType::Text, to)?).collect());
+        }
+        let (from, to) = (from.postgres_name(), to.postgres_name());
+        return Err(SqlError::coded("42804", format!("expected a value of type {to}, found {from}")));
+    }
+    postgres::cast_function(from, to, coercion, &postgres::UTC).map(Vec::from_iter)
+}
+
+/// Returns the length or precision of a table column.
+fn modifier(column: &Column) -> Option<Modifier> {
+    column.declared.and_then(Modifier::of_column)
+}
+
+impl Compiler<'_> {
+    pub(super) fn allocate(
+        &mut self,
+        name: &str,
+        sql_type: SqlType,
+        modifier: Option<Modifier>,
+    ) -> Result<Slot> {
+        if self.scalars.len() == SLOTS_MAX {
+            let message = format!("a procedure can have at most {SLOTS_MAX} variables and record fields");
+            return Err(SqlError::coded("54000", message));
+        }
+        let (name, is_constant, is_not_null, is_assigned) = (name.to_string(), false, false, false);
+        self.scalars.push(Scalar {
+            name,
+            sql_type,
+            modifier,
+            is_constant,
+            is_not_null,
+            is_assigned,
+            guard: None,
+        });
+        Ok(self.scalars.len() - 1)
+    }
+
+    pub(super) fn bind(&mut self, name: String, binding: Binding) {
+        self.scopes.last_mut().expect("the parameters have a scope").names.push((name, binding));
+    }
+
+    pub(super) fn declare_scalar(&mut self, name: &str, sql_type: SqlType) -> Result<Slot> {
+        self.allocate(name, sql_type, None)
+            .inspect(|slot| self.bind(name.to_string(), Binding::Scalar(*slot)))
+    }
+
+    /// Finds the innermost variable with this name, optionally in a scope with a given label.
+    fn find(&self, label: Option<&str>, name: &str) -> Result<Option<Binding>> {
+        self.budget.spend(self.scopes.iter().map(|scope| scope.names.len()).sum())?;
+        let scopes = self.scopes.iter().filter(|scope| label.is_none() || scope.label.as_deref() == label);
+        Ok(scopes.flat_map(|scope| &scope.names).rfind(|(known, _)| known == name).map(|(_, found)| *found))
+    }
+
+    /// Consumes `[label.]variable[.field]`. Consumes nothing if the next tokens do not name a variable.
+    pub(super) fn reference(&self, cursor: &mut Cursor<'_>) -> Result<Option<Binding>> {
+        let has_member = |cursor: &Cursor<'_>| cursor.peek().is(".") && cursor.ahead(1).is_name();
+        let mut ahead = *cursor;
+        let first = ahead.take();
+        if !first.is_name() && first.kind != Kind::Parameter {
+            return Ok(None);
+        }
+        let mut binding = self.find(None, &first.name())?;
+        if !matches!(binding, Some(Binding::Record(_))) && ahead.accept(".") {
+            binding = self.find(Some(&first.name()), &ahead.take().name())?;
+        }
+        if let (Some(Binding::Record(record)), true) = (binding, has_member(&ahead)) {
+            ahead.take();
+            binding = Some(Binding::Scalar(self.field(record, ahead.take())?));
+        }
+        Ok(binding.inspect(|_| *cursor = ahead))
+    }
+
+    /// Returns the current fields of a record. Fails if no assignment has determined them.
+    pub(super) fn fields(&self, record: usize, at: Token<'_>) -> Result<&[Slot]> {
+        let Record { name, fields, known, .. } = &self.records[record];
+        if fields.is_empty() {
+            let remedy = "assign it earlier in the text, or declare it with %ROWTYPE";
+            return Err(at.error(format!("record {name} is not assigned yet; {remedy}")));
+        }
+        self.budget.spend(fields.len() + known.len()).map(|()| &fields[..])
+    }
+
+    fn field(&self, record: usize, token: Token<'_>) -> Result<Slot> {
+        let (Record { name, known, .. }, field) = (&self.records[record], token.name());
+        let slots = self.fields(record, token)?.iter().chain(known.iter().rev());
+        slots.clone().copied().find(|slot| self.scalars[*slot].name == field).ok_or_else(|| {
+            let hint = did_you_mean(&field, slots.map(|slot| self.scalars[*slot].name.as_str()));
+            token.error(format!("record {name} has no field {field}{hint}"))
+        })
+    }
+
+    /// Consumes the name of a variable that must exist.
+    pub(super) fn variable(&self, cursor: &mut Cursor<'_>) -> Result<Binding> {
+        self.reference(cursor)?.ok_or_else(|| match cursor.peek() {
+            token if token.is_name() => {
+                let names = self.scopes.iter().flat_map(|scope| &scope.names).map(|(name, _)| name.as_str());
+                token.error(format!(
+                    "{} is not a known variable{}",
+                    token.text,
+                    did_you_mean(token.text, names)
+                ))
+            }
+            _ => cursor.expected("a variable"),
+        })
+    }
+
+    /// Consumes a comma-separated list of variables.
+    pub(super) fn variables(&self, cursor: &mut Cursor<'_>) -> Result<Vec<Binding>> {
+        let mut bindings = vec![self.variable(cursor)?];
+        while cursor.accept(",") {
+            bindings.push(self.variable(cursor)?);
+        }
+        Ok(bindings)
+    }
+
+    /// Resolves a type name, `RECORD`, `table%ROWTYPE`, `table.column%TYPE` or `variable%TYPE`.
+    pub(super) fn data_type(&self, tokens: &[Token<'_>]) -> Result<DataType> {
+        let columns = |list: &[Token<'_>], table: &[Token<'_>]| {
+            let mut text = Text::new(tokens[0], if list.is_empty() { "SELECT *" } else { "SELECT" });
+            text.copy(list).push("FROM").copy(table);
+            self.plan(text, &[]).map(|sql| sql.prepared.columns().to_vec())
+        };
+        match tokens {
+            [word] if word.is("RECORD") => Ok(DataType::Record),
+            [table @ .., sign, word] if sign.is("%") && word.is("ROWTYPE") => {
+                columns(&[], table).map(DataType::Row)
+            }
+            [name @ .., sign, word] if sign.is("%") && word.is("TYPE") => {
+                match (self.variable(&mut Cursor::new(tokens)), name) {
+                    (Ok(Binding::Scalar(slot)), _) => {
+                        Ok(DataType::Scalar(self.scalars[slot].sql_type, self.scalars[slot].modifier))
+                    }
+                    (Ok(Binding::Record(_)), _) => Err(word.error("%TYPE of a record is not supported")),
+                    (Err(_), [table @ .., dot, column]) if dot.is(".") && column.is_name() => {
+                        columns(&[*column], table)
+                            .map(|it| DataType::Scalar(it[0].sql_type, modifier(&it[0])))
+                    }
+                    (Err(error), _) => Err(error),
+                }
+            }
+            _ if tokens.iter().any(|token| token.is_any(&["CURSOR", "REFCURSOR"])) => {
+                Err(tokens[0].error("cursors are not supported; use FOR … IN query LOOP or RETURN QUERY"))
+            }
+            _ => match postgres::parse_type(Text::new(tokens[0], "").copy(tokens).as_str().trim()) {
+                Ok((sql_type, modifier)) => Ok(DataType::Scalar(sql_type, modifier)),
+                Err(_)
+                    if tokens.len() == 1
+                        && let Ok(row) = columns(&[], tokens) =>
+                {
+                    Ok(DataType::Row(row))
+                }
+                Err(error) => Err(tokens[0].locate(error)),
+            },
+        }
+    }
+
+    /// Compiles `name [CONSTANT] type [NOT NULL] [:= value]` or `name ALIAS FOR variable`.
+    pub(super) fn declaration(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let (first, name, start) =
+            (cursor.peek(), cursor.name("a variable name or BEGIN")?, self.scalars.len());
+        if self.scopes.last().is_some_and(|scope| scope.names.iter().any(|(known, _)| *known == name)) {
+            return Err(first.error(format!("variable {name} is declared more than once")));
+        }
+        if cursor.accept("ALIAS FOR") {
+            return self.variable(cursor).map(|binding| self.bind(name, binding));
+        }
+        let is_constant = cursor.accept("CONSTANT");
+        let data_type = self.data_type(cursor.until(&["NOT", "DEFAULT", ":=", "=", "BEGIN"], "a type")?)?;
+        let is_not_null = cursor.accept("NOT NULL");
+        let binding = match data_type {
+            DataType::Scalar(sql_type, modifier) => {
+                Binding::Scalar(self.allocate(&name, sql_type, modifier)?)
+            }
+            _ if is_constant || is_not_null => {
+                return Err(first.error("a record cannot be CONSTANT or NOT NULL"));
+            }
+            DataType::Row(columns) => self.record(&name, &columns)?,
+            DataType::Record => self.record(&name, &[])?,
+        };
+        self.scalars[start].is_not_null = is_not_null;
+        if cursor.choose(&["DEFAULT", ":=", "="]).is_some() {
+            self.assign(cursor, first, binding)?;
+        } else if is_not_null {
+            return Err(first.error(format!("variable {name} is NOT NULL, so it needs a default value")));
+        } else if self.scopes.iter().any(|scope| scope.is_loop) {
+            self.emit(first, Action::Clear(start..self.scalars.len()));
+        }
+        self.scalars[start].is_constant = is_constant;
+        self.bind(name, binding);
+        Ok(())
+    }
+
+    /// Creates a record with fixed columns, or a RECORD if there are none.
+    fn record(&mut self, name: &str, columns: &[Column]) -> Result<Binding> {
+        let shape = columns.is_empty().then(|| self.allocate("", SqlType::Integer, None)).transpose()?;
+        let fields =
+            columns.iter().map(|column| self.allocate(&column.name, column.sql_type, modifier(column)));
+        let fields = fields.collect::<Result<_>>()?;
+        self.records.push(Record { name: name.to_string(), shape, fields, known: Vec::new() });
+        Ok(Binding::Record(self.records.len() - 1))
+    }
+
+    /// Compiles `variable := value` or `array[index] := value`.
+    pub(super) fn assignment(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
+        let (first, binding) = (cursor.peek(), self.variable(cursor)?);
+        if let Binding::Scalar(slot) = binding
+            && let Some(element) = self.scalars[slot].sql_type.element()
+            && cursor.accept("[")
+        {
+            let index = self.value_as(cursor, &["]"], SqlType::Integer)?;
+            cursor.expect("]").and_then(|()| cursor.expect_assignment())?;
+            let value = self.value_as(cursor, &[], element)?;
+            let mut array = self.target(first, binding, self.scalars[slot].sql_type)?;
+            array.modifier = array.modifier.map(|(modifier, _)| (modifier, element));
+            self.emit(first, Action::AssignElement { array, index, value });
+            return Ok(());
+        }
+        cursor.expect_assignment()?;
+        self.assign(cursor, first, binding)
+    }
+
+    /// Compiles the right side of an assignment.
+    fn assign(&mut self, cursor: &mut Cursor<'_>, first: Token<'_>, binding: Binding) -> Result<()> {
+        let action = match binding {
+            Binding::Scalar(slot) => {
+                let mut value = self.value_as(cursor, &[], self.scalars[slot].sql_type)?;
+                value.guards.extend(self.scalars[slot].guard.clone());
+                Action::Assign(self.target(first, binding, value.sql_type)?, value)
+            }
+            Binding::Record(record) if cursor.accept("NULL") => match &self.records[record] {
+                Record { shape: Some(shape), .. } => Action::Clear(*shape..shape + 1),
+                Record { fields, .. } => Action::Clear(fields[0]..fields[0] + fields.len()),
+            },
+            Binding::Record(_) => {
+                let slots = match self.reference(cursor)? {
+                    Some(Binding::Record(source)) => self.fields(source, first)?.to_vec(),
+                    None if cursor.peek().is_name() && !cursor.peek().is("ROW") => self.call(cursor)?,
+                    _ => {
+                        return Err(first.error("expected a record; use SELECT … INTO to assign values"));
+                    }
+                };
+                return self.assign_slots(first, &[binding], &slots);
+            }
+        };
+        self.emit(first, action);
+        Ok(())
+    }
+
+    /// Copies the variables in `slots` as a row.
+    pub(super) fn assign_slots(&mut self, at: Token<'_>, bindings: &[Binding], slots: &[Slot]) -> Result<()> {
+        let mut text = Text::new(at, "SELECT");
+        self.write_fields(&mut text, slots, ",")?;
+        let sql = self.plan(text, &[])?;
+        let row = self.row(at, bindings, sql.prepared.columns())?;
+        self.emit(at, Action::AssignRow(row, sql));
+        Ok(())
+    }
+
+    /// Copies the variable in `slot`.
+    pub(super) fn assign_slot(&mut self, at: Token<'_>, binding: Binding, slot: Slot) -> Result<()> {
+        let value = Value::new(Expression::variable(slot), self.scalars[slot].sql_type);
+        self.target(at, binding, value.sql_type).map(|target| self.emit(at, Action::Assign(target, value)))
+    }
+
+    /// Checks that a value of type `from` can be assigned to a variable.
+    pub(super) fn target(&mut self, at: Token<'_>, binding: Binding, from: SqlType) -> Result<Target> {
+        let Binding::Scalar(slot) = binding else {
+            return Err(at.error("expected a variable, found a record"));
+        };
+        let scalar = &mut self.scalars[slot];
+        if scalar.is_constant {
+            return Err(at.error(format!("variable {} is declared CONSTANT", scalar.name)));
+        }
+        scalar.is_assigned = true;
+        let casts = casts(from, scalar.sql_type);
+        Ok(scalar.target(slot, casts.map_err(|error| at.error(format!("{}: {error}", scalar.name)))?))
+    }
+
+    /// Checks that a row can be assigned to a record or a list of variables.
+    pub(super) fn row(&mut self, at: Token<'_>, bindings: &[Binding], columns: &[Column]) -> Result<Row> {
+        if columns.is_empty() {
+            return Err(at.error("the statement returns no rows; add RETURNING"));
+        }
+        self.budget.hold(columns.len() * size_of::<Target>())?;
+        let (mut bindings, mut shape) = (bindings.to_vec(), None);
+        if let [Binding::Record(record)] = bindings[..] {
+            if let Some(slot) = self.records[record].shape {
+                shape = Some((slot, self.program.shapes.len()));
+                self.reshape(record, slot, columns)?;
+            }
+            bindings = self.records[record].fields.iter().copied().map(Binding::Scalar).collect();
+        }
+        if bindings.len() != columns.len() {
+            let (columns, targets) = (columns.len(), bindings.len());
+            return Err(
+                at.error(format!("the number of columns ({columns}) and of targets ({targets}) differ"))
+            );
+        }
+        let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
+            let target = self.target(at, binding, column.sql_type)?;
+            // A value that comes from a column of the same type already fits.
+            Ok(Target {
+                modifier: target.modifier.filter(|(own, _)| Some(*own) != modifier(column)),
+                ..target
+            })
+        });
+        Ok(Row { targets: targets.collect::<Result<_>>()?, shape })
+    }
+
+    /// Gives a RECORD the fields of a new row.
+    fn reshape(&mut self, record: usize, shape: Slot, columns: &[Column]) -> Result<()> {
+        let (mut unused, mut fields) = (self.records[record].known.clone(), Vec::new());
+        self.budget.spend(unused.len() * columns.len())?;
+        for column in columns {
+            let is_same = |it: &Scalar| it.name == column.name && it.sql_type == column.sql_type;
+            let field = match unused.iter().position(|slot| is_same(&self.scalars[*slot])) {
+                Some(position) => unused.remove(position),
+                None => {
+                    let field = self.allocate(&column.name, column.sql_type, None)?;
+                    let name = format!("{}.{}", self.records[record].name, column.name);
+                    self.scalars[field].guard = Some(Guard { shape, field, name });
+                    self.records[record].known.push(field);
+                    field
+                }
+            };
+            self.scalars[field].modifier = modifier(column);
+            fields.push(field);
+        }
+        self.program.shapes.push(fields.clone());
+        self.records[record].fields = fields;
+        Ok(())
+    }
+}

@@ -1,0 +1,55 @@
+//! Compiles the SQL and PL/pgSQL procedures of a catalog, and links them to the policies that they call.
+
+use super::{Origin, Registry, RegistryError};
+use rustc_hash::FxHashMap;
+use std::sync::Arc;
+use tollgate_procedures::{Procedure, sql};
+use tollgate_rules::{CompiledCatalog, formats::tokens::TokenKey, runtime::callee};
+use tollgate_schema::catalog::{Catalog, ProcedureDecl};
+
+impl Registry {
+    /// Sets the key that tokenizes the arguments of a policy call in a procedure, unless one is already set.
+    /// Registries derived from this one share the key.
+    pub fn set_token_key(&self, key: &TokenKey) {
+        self.token_key.get_or_init(|| key.clone());
+    }
+
+    /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
+    /// takes precedence.
+    pub(super) fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
+        let (mut procedures, mut errors) = (Vec::new(), FxHashMap::default());
+        let policies = self.policies.iter().chain(self.decision_policies().iter()).cloned().collect();
+        let resolver = &|name: &str| callee::resolve(&policies, &self.token_key, name);
+        for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {
+            // The declaration in a schema file has the positions for error messages.
+            let mut in_files = self.declared.procedures.iter().filter(|it| it.name == declared.name);
+            let source = in_files.find(|it| it.plpgsql == declared.plpgsql).unwrap_or(declared);
+            let declared = &ProcedureDecl { plpgsql: source.plpgsql.clone(), ..declared.clone() };
+            match sql::procedure(declared, &self.catalog, resolver) {
+                Some(Ok(procedure)) => procedures.push(Arc::new(procedure)),
+                Some(Err(error)) => drop(errors.insert(declared.name.clone(), error.to_string())),
+                None => {}
+            }
+        }
+        self.sql_errors = errors;
+        procedures
+    }
+
+    /// Checks that a requested schema change does not break SQL procedures or views. Breakage caused by
+    /// schema files is reported by [`Registry::warnings`] instead, so that the server can still start.
+    pub(crate) fn check_sql(&self, before: &Catalog, after: &CompiledCatalog) -> Result<(), RegistryError> {
+        let is_new = |declared: &&ProcedureDecl| {
+            declared.sql.is_some() && before.procedures.iter().all(|existing| existing.name != declared.name)
+        };
+        let is_taken = |declared: &&ProcedureDecl| {
+            self.find(&declared.name).is_some_and(|id| self.get(id).origin != Origin::Sql)
+        };
+        if let Some(declared) = after.procedures.iter().filter(is_new).find(is_taken) {
+            return Err(RegistryError::DuplicateProcedure(declared.name.clone()));
+        }
+        let [old, new] = [self.decision_policies(), after.policies()]
+            .map(|policies| move |name: &str| callee::resolve(&policies, &self.token_key, name));
+        sql::broken_by_change(before, after, [&old, &new])
+            .map_or(Ok(()), |reason| Err(RegistryError::Sql(reason)))
+    }
+}

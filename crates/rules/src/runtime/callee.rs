@@ -1,0 +1,102 @@
+//! Lets a stored procedure call a policy. The decision is stored like any other, and commits or rolls back
+//! with the procedure.
+
+use super::{
+    buffers::Buffers, cells::ListFormat, decide::decide_multi_partition, shared_lists,
+    system_tables::Partitions,
+};
+use crate::{
+    formats::{prepare, tokens::TokenKey},
+    model::{Policies, Policy},
+};
+use std::sync::{Arc, OnceLock};
+use tollgate_procedures::{
+    Abort, MultiTx,
+    callee::{Callee, CalleeResult},
+    parameter::Parameter,
+};
+use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, types::Type, value::Value};
+
+/// The server's token key, which is read after the procedures are compiled.
+pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
+
+/// Finds a policy by its name, `pack.policy`, or by the name of its procedure.
+///
+/// # Errors
+///
+/// Returns a message that suggests a similar name.
+pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, String> {
+    let callable = policies.iter().filter(|policy| policy.stores_decisions());
+    let names =
+        callable.flat_map(|policy| [&policy.id.full_name, &policy.trigger.procedure].map(|it| (it, policy)));
+    let Some((_, policy)) = names.clone().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
+        let hint = did_you_mean(name, names.map(|(known, _)| known.as_str()));
+        return Err(format!("{name} is not a deployed policy, and a procedure can call only policies{hint}"));
+    };
+    let columns = policy.outputs.response_columns();
+    let columns =
+        columns.map(|(name, field)| (name.to_ascii_lowercase(), policy.event.type_of(field))).collect();
+    Ok(Arc::new(PolicyCallee { policy: policy.clone(), key: key.clone(), columns }))
+}
+
+struct PolicyCallee {
+    policy: Arc<Policy>,
+    key: SharedTokenKey,
+    columns: Vec<(String, Type)>,
+}
+
+impl PolicyCallee {
+    fn decide(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
+        let (policy, mut parameters) = (&self.policy, Vec::new());
+        let mut writer = ParamWriter::new(&mut parameters);
+        arguments.iter().for_each(|value| _ = writer.put_value(value));
+        writer.finish();
+        if policy.event.needs_preparation() {
+            parameters = prepare::parameters(&policy.event, &policy.trigger, self.key.get(), &parameters)?;
+        }
+        // The rules must see the earlier writes of this transaction, which are otherwise propagated at its
+        // end.
+        Partitions::all(tx, &policy.sources).deliver_copies()?;
+        if tx.held().len() == tx.partitions() {
+            shared_lists::publish(tx.stores());
+        }
+        let mut result = CalleeResult { row: Vec::new(), on_success: Box::new(|| ()) };
+        Buffers::with(|buffers| {
+            decide_multi_partition(policy, tx, &parameters, buffers, |decided, hits, scratch| {
+                for (_, field) in policy.outputs.response_columns() {
+                    result.row.push(decided.output_cell(field, ListFormat::Json, scratch).into_value());
+                }
+                let Some(hits) = hits.map(<[u16]>::to_vec) else { return };
+                let (policy, event) = (policy.clone(), decided.decision.event.clone());
+                let (now_us, outcome) = (decided.decision.decided_us, decided.decision.evaluation.outcome);
+                result.on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
+            })
+        })?;
+        Ok(result)
+    }
+}
+
+impl Callee for PolicyCallee {
+    fn parameters(&self) -> &[Parameter] {
+        self.policy.event.fields()
+    }
+
+    fn columns(&self) -> &[(String, Type)] {
+        &self.columns
+    }
+
+    fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
+        // Decision IDs are random, and a transaction can make several decisions.
+        tx.reseed();
+        let result = self.decide(tx, arguments);
+        // The hit mask refers to the policy's rules, which the calling procedure does not have.
+        tx.decision.hits = 0;
+        result.map_err(|abort| match abort {
+            // The invalid parameter belongs to the policy, not to the procedure that the client called.
+            Abort::Parameter(error) => {
+                Abort::Statement(format!("policy {}: {error}", self.policy.id.full_name))
+            }
+            other => other,
+        })
+    }
+}

@@ -1,0 +1,31 @@
+//! The interface through which a PL/pgSQL procedure calls a policy inside its own transaction.
+
+use crate::{Abort, MultiTx, parameter::Parameter};
+use std::sync::Arc;
+use tollgate_schema::{types::Type, value::Value};
+
+/// Resolves a name to a callee, or returns an error message.
+pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, String>;
+
+/// Code that a procedure can call, and that returns one row.
+pub trait Callee: Send + Sync {
+    /// Returns the parameters. A call may omit the nullable ones, for which NULL selects the default.
+    fn parameters(&self) -> &[Parameter];
+
+    /// Returns the lowercase names and the types of the result columns.
+    fn columns(&self) -> &[(String, Type)];
+
+    /// Runs with one argument for each parameter. It may restart the transaction with more partitions.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an argument is invalid or a write fails. The caller must then roll back the callee's writes.
+    fn call(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort>;
+}
+
+/// The result of [`Callee::call`].
+pub struct CalleeResult {
+    pub row: Vec<Value>,
+    /// Updates in-memory statistics. Run it when the calling procedure succeeds, and drop it on a rollback.
+    pub on_success: Box<dyn FnOnce()>,
+}

@@ -1,0 +1,190 @@
+//! Runs a program in a transaction: its partitions, savepoints and policy calls.
+
+use super::{Body, Cause, Diagnostic, Exception, arguments::is_text_call, reply::Reply};
+use crate::{Abort, Kind, MultiTx, Results, Tx, partitions::restart_with, sql, transaction::Decision};
+use smallvec::SmallVec;
+use tollgate_plpgsql::Host;
+use tollgate_sql::{
+    Datum, PartitionScope,
+    embedded::{Prepared, Variables},
+};
+use tollgate_storage::{DeliveryError, Savepoint, Store, WriteError, deliver_copies, typed::Access};
+
+const POLICY_CALLS_MAX: usize = 1_000;
+
+/// A call that holds this many partitions and needs another takes all, which bounds its restarts.
+const HELD_PARTITIONS_MAX: usize = 4;
+
+type Result<T> = std::result::Result<T, Box<Exception>>;
+
+pub(super) enum Transaction<'t, 'a> {
+    Single(&'t mut Tx<'a>),
+    Multi(&'t mut MultiTx<'a>),
+}
+
+impl Transaction<'_, '_> {
+    fn for_each_store(&mut self, mut visit: impl FnMut(&mut Store)) {
+        match self {
+            Transaction::Single(tx) => visit(tx.store_mut()),
+            Transaction::Multi(tx) => tx.held_stores().iter_mut().for_each(|store| visit(store)),
+        }
+    }
+}
+
+/// The state of one call.
+struct Call<'t, 'a, 'r> {
+    body: &'t Body,
+    tx: Transaction<'t, 'a>,
+    results: &'t mut Results<'r>,
+    reply: Reply,
+    policy_calls: usize,
+    on_success: Vec<Box<dyn FnOnce()>>,
+    /// A policy's failure that is not a SQL error, and is returned unchanged.
+    abort: Option<Abort>,
+}
+
+impl Body {
+    pub(super) fn run(
+        &self,
+        mut tx: Transaction<'_, '_>,
+        arguments: &[u8],
+        results: &mut Results<'_>,
+    ) -> std::result::Result<(), Abort> {
+        let context = match &mut tx {
+            Transaction::Single(tx) => sql::CallContext::single(tx),
+            Transaction::Multi(tx) => sql::CallContext::multi(tx),
+        };
+        let watch = &mut context.watch();
+        let environment = &mut context.environment(&[], watch);
+        let variables = &mut Variables::new(self.program.slots, environment);
+        let (omitted, reply) = (self.bind(arguments, variables)?, Reply::new(is_text_call(arguments)));
+        let mut call =
+            Call { body: self, tx, results, reply, policy_calls: 0, on_success: Vec::new(), abort: None };
+        if let Err(mut exception) = self.program.run(variables, omitted, &mut call) {
+            exception.notices = call.reply.notices;
+            return Err(call.abort.unwrap_or(Abort::Exception(exception)));
+        }
+        call.on_success.into_iter().for_each(|update| update());
+        call.reply.finish(call.results);
+        Ok(())
+    }
+}
+
+fn write_error(error: WriteError, tx: &mut MultiTx<'_>) -> Box<Exception> {
+    tollgate_sql::storage_error(error.into(), tx.held_stores()[0].catalog()).into()
+}
+
+impl Host for Call<'_, '_, '_> {
+    /// The state of each store, the number of policy calls that succeeded, and the last decision.
+    type Savepoint = (SmallVec<[Savepoint; 2]>, usize, Decision);
+
+    #[inline]
+    fn execute(
+        &mut self,
+        variables: &mut Variables<'_>,
+        prepared: &Prepared,
+        rows_max: u64,
+        cells: &mut Vec<Datum>,
+    ) -> Result<u64> {
+        let count = match &mut self.tx {
+            Transaction::Single(tx) => {
+                if self.body.kind == Kind::Directed
+                    && let Some((ring, own)) = tx.store().placement()
+                    && variables
+                        .key_scopes(prepared, ring)
+                        .any(|it| matches!(it, PartitionScope::One(id) if id != own))
+                {
+                    let message = "the key belongs to another partition; remove DIRECTED to access it";
+                    return Err(Exception::new(Cause::Fatal, "0A000", message));
+                }
+                variables.run(prepared, (&mut [tx.store_mut()], None), rows_max, cells)
+            }
+            Transaction::Multi(tx) => {
+                tx.checkpoint().check_canceled();
+                let (ring, held) = (tx.ring(), tx.held());
+                match variables.key_scopes(prepared, ring).fold(PartitionScope::Any, PartitionScope::and) {
+                    PartitionScope::One(id) if held.contains(id) || held.len() < HELD_PARTITIONS_MAX => {
+                        variables.run(
+                            prepared,
+                            (&mut [tx.partition(id.into()).store_mut()], None),
+                            rows_max,
+                            cells,
+                        )
+                    }
+                    PartitionScope::Any => {
+                        variables.run(prepared, (&mut tx.held_stores()[..1], None), rows_max, cells)
+                    }
+                    _ => variables.run(prepared, (tx.stores(), Some(ring)), rows_max, cells),
+                }
+            }
+        };
+        Ok(count?)
+    }
+
+    fn call(&mut self, routine: usize, arguments: &[Datum]) -> Result<Vec<Datum>> {
+        let Transaction::Multi(tx) = &mut self.tx else { unreachable!("a policy call needs `Kind::Multi`") };
+        self.policy_calls += 1;
+        if self.policy_calls > POLICY_CALLS_MAX {
+            let message = format!("a procedure can make at most {POLICY_CALLS_MAX} policy calls");
+            return Err(Exception::new(Cause::Fatal, "54000", message));
+        }
+        let (callee, mut values) = (&self.body.callees[routine], Vec::with_capacity(arguments.len()));
+        for (parameter, argument) in callee.parameters().iter().zip(arguments) {
+            // The smallest value of a type would otherwise be encoded as NULL.
+            let value = tollgate_schema::value::convert(
+                &argument.to_value(),
+                tollgate_sql::SqlType::from(parameter.column_type).column_type(),
+            );
+            values.push(value.map_err(|error| {
+                Exception::new(Cause::Statement, "22003", format!("{}: {error}", parameter.name))
+            })?);
+        }
+        let result = callee.call(tx, &values).map_err(|abort| match abort {
+            Abort::Write(error) => write_error(error, tx),
+            Abort::Row(text) => Exception::new(Cause::Constraint, "23000", text),
+            Abort::User(text) => Exception::new(Cause::Raised, "P0001", text),
+            Abort::Statement(text) => Exception::new(Cause::Statement, "22023", text),
+            other => Exception::new(Cause::Fatal, "XX000", self.abort.insert(other).to_string()),
+        })?;
+        self.on_success.push(result.on_success);
+        Ok(result
+            .row
+            .iter()
+            .zip(callee.columns())
+            .map(|(value, it)| Datum::from_column(value, it.1))
+            .collect())
+    }
+
+    fn return_rows(&mut self, index: usize, cells: &[Datum]) -> Result<()> {
+        let added = self.reply.add_rows(&self.body.shapes[index], cells, self.results);
+        added.map_err(|error| Exception::new(Cause::Fatal, error.sqlstate(), &error.message))
+    }
+
+    fn notice(&mut self, notice: Diagnostic) {
+        self.reply.add_notice(notice);
+    }
+
+    fn savepoint(&mut self) -> Result<Self::Savepoint> {
+        let (mut marks, mut decision) = (SmallVec::new(), Decision::default());
+        if let (Transaction::Multi(tx), false) = (&mut self.tx, self.body.callees.is_empty()) {
+            // A policy call delivers the pending changes to entity copies. Those of earlier writes would be
+            // lost if that delivery were rolled back.
+            deliver_copies(tx.held_stores()).map_err(|error| match error {
+                DeliveryError::Missing(ids) => restart_with(ids.into_iter().collect()),
+                DeliveryError::Write(error) => write_error(error, tx),
+            })?;
+            decision = tx.decision;
+        }
+        self.tx.for_each_store(|store| marks.push(store.mark()));
+        Ok((marks, self.on_success.len(), decision))
+    }
+
+    fn roll_back(&mut self, (marks, calls, decision): Self::Savepoint) {
+        let mut marks = marks.into_iter();
+        self.tx.for_each_store(|store| store.rollback_to(marks.next().expect("each store has a savepoint")));
+        self.on_success.truncate(calls);
+        if let Transaction::Multi(tx) = &mut self.tx {
+            tx.decision = decision;
+        }
+    }
+}

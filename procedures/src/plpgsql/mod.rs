@@ -1,0 +1,159 @@
+//! PL/pgSQL stored procedures: the binding of a compiled program to calls and transactions.
+//!
+//! `PARTITION ON` affects only locking. A procedure is single-partition if all of its SQL uses the key
+//! parameter. Otherwise, it starts in the key's partition and restarts with the others that it needs.
+
+mod arguments;
+mod host;
+mod reply;
+
+pub use arguments::{check_string, encode_call, json_argument};
+pub use reply::decode_reply;
+pub use tollgate_plpgsql::{Cause, Diagnostic, Exception, Signature, SqlParameter};
+pub use tollgate_schema::plpgsql::ParameterMode;
+
+use crate::{
+    Footprint, Kind, Procedure,
+    callee::{Callee, Resolver},
+    parameter::{Parameter, value_of},
+    procedure::Code,
+};
+use host::Transaction;
+use std::sync::Arc;
+use tollgate_plpgsql::{Program, Routine};
+use tollgate_schema::{
+    catalog::{Catalog, ProcedureDecl},
+    codec::ParamReader,
+    ddl::Position,
+    plpgsql::{Origin, Plpgsql},
+    types::Type,
+};
+use tollgate_sql::{Column, PlanBudget, SqlError, SqlType};
+
+/// Everything that the calls of a procedure share.
+struct Body {
+    name: String,
+    program: Program,
+    kind: Kind,
+    callees: Vec<Arc<dyn Callee>>,
+    /// The signature's result sets, followed by its output.
+    shapes: Vec<reply::Shape>,
+}
+
+/// Compiles a procedure. Pass an error through [`locate`] before showing it.
+pub(crate) fn compile(
+    declaration: &ProcedureDecl,
+    source: &Plpgsql,
+    catalog: &Catalog,
+    resolver: Resolver<'_>,
+    budget: &PlanBudget,
+) -> Result<Procedure, SqlError> {
+    let (name, mut callees) = (&declaration.name, Vec::new());
+    let resolver = &mut |name: &str| {
+        let callee = resolver(name)?;
+        let routine = routine(callees.len(), &*callee);
+        callees.push(callee);
+        Ok(routine)
+    };
+    let program = tollgate_plpgsql::compile(name, source, catalog, resolver, budget)?;
+    let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
+    let (signature, read_only) =
+        (program.signature.clone(), program.written_tables.is_empty() && callees.is_empty());
+    let parameters = signature.inputs().map(|input| Parameter {
+        name: input.name.clone(),
+        column_type: input.sql_type.column_type(),
+        nullable: true,
+        omittable: input.has_default,
+    });
+    let shapes =
+        signature.result_sets.iter().chain([&signature.output]).map(|it| reply::Shape::new(it)).collect();
+    let body = Body { name: name.clone(), program, kind, callees, shapes };
+    let code = match kind {
+        Kind::Multi => {
+            Code::Multi(Box::new(move |tx, bytes, out| body.run(Transaction::Multi(tx), bytes, out)))
+        }
+        _ => Code::Single(Box::new(move |tx, bytes, out| body.run(Transaction::Single(tx), bytes, out))),
+    };
+    let mut procedure = Procedure::new(name, parameters.collect(), kind, code);
+    (procedure.signature, procedure.read_only) = (Some(Arc::new(signature)), read_only);
+    let Some(clause) = declaration.partition.as_ref().filter(|_| kind == Kind::Multi) else {
+        return Ok(procedure);
+    };
+    let (position, key_type) = (clause.parameter, procedure.parameters[clause.parameter].column_type);
+    Ok(procedure.with_footprint(move |ring, bytes| {
+        let (mut reader, mut footprint) = (ParamReader::new(bytes).ok()?, Footprint::default());
+        let key = std::iter::from_fn(|| reader.next_param().ok()?).nth(position)?;
+        footprint.add(ring, &value_of(&key, key_type).ok()?);
+        Some(footprint)
+    }))
+}
+
+fn routine(id: usize, callee: &dyn Callee) -> Routine {
+    let parameters = callee.parameters().iter().map(|parameter| SqlParameter {
+        name: parameter.name.to_ascii_lowercase(),
+        mode: ParameterMode::In,
+        sql_type: parameter.column_type.into(),
+        has_default: parameter.nullable,
+    });
+    let columns = callee.columns().iter().map(|(name, column_type)| Column::new(name, (*column_type).into()));
+    Routine { id, parameters: parameters.collect(), columns: columns.collect() }
+}
+
+/// Checks the partitioning clause, and determines where the procedure runs.
+fn kind(
+    declaration: &ProcedureDecl,
+    program: &Program,
+    has_callees: bool,
+    catalog: &Catalog,
+) -> Result<Kind, SqlError> {
+    if declaration.directed {
+        if has_callees || program.written_tables.iter().any(|table| catalog.is_replicated(*table)) {
+            return Err(SqlError::syntax(
+                "a DIRECTED procedure cannot call a policy or write a replicated table",
+            ));
+        }
+        return Ok(Kind::Directed);
+    }
+    let keys = program.key_parameters.as_ref().filter(|_| !has_callees);
+    let Some(clause) = &declaration.partition else {
+        return Ok(if keys.is_some_and(|keys| keys.is_empty()) { Kind::Anywhere } else { Kind::Multi });
+    };
+    let column = &catalog.table(clause.table).columns[clause.column];
+    let is_key = |(key, _): &(&SqlParameter, usize)| {
+        !key.has_default
+            && match column.column_type {
+                Type::Varchar { .. } => matches!(key.sql_type, SqlType::Text | SqlType::Varchar),
+                own if own.is_integer() => key.sql_type.is_integer(),
+                own => key.sql_type == SqlType::from(own),
+            }
+    };
+    let mut inputs =
+        program.signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out);
+    let Some((_, slot)) = inputs.nth(clause.parameter).filter(is_key) else {
+        return Err(SqlError::syntax(format!(
+            "the partitioning parameter must have the type of {} ({}) and no default; choose it with \
+             PARAMETER name",
+            column.name, column.column_type
+        )));
+    };
+    let is_local = keys.is_some_and(|keys| keys.iter().all(|key| *key == slot));
+    Ok(if is_local { Kind::Single { parameter: clause.parameter } } else { Kind::Multi })
+}
+
+/// Expresses the position of a compilation error in terms of the text that the user has. That is only the
+/// body, unless the procedure `is_new` or comes from a file.
+pub(crate) fn locate(error: SqlError, source: &Plpgsql, is_new: bool) -> SqlError {
+    let (Some(at), body) = (error.position, source.body.at) else { return error };
+    let location = match &source.origin {
+        Origin::Request if is_new => return error,
+        Origin::File { name, lines_before } => {
+            format!("{name}, {}", Position { line: at.line - lines_before, ..at })
+        }
+        _ if at < body => "parameter list".to_string(),
+        _ => {
+            let column = if at.line == body.line { at.column - body.column + 1 } else { at.column };
+            format!("{} of the body", Position { line: at.line - body.line + 1, column })
+        }
+    };
+    SqlError { position: None, message: format!("{location}: {}", error.message), ..error }
+}
