@@ -2,13 +2,14 @@
 //! are only classified as reads or writes and then passed to the SQL engine.
 
 use crate::{
-    copy::{CopyFormat, CopyOptions},
+    copy::{CopyOptions, column_list},
     error::{Error, Result, code},
     tokens::Tokens,
 };
 use std::ops::Range;
 use tollgate_config::limits;
 use tollgate_schema::lexer::{self, Kind};
+use tollgate_sql::main_keyword;
 
 /// SQL text to pass to the engine.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -30,6 +31,12 @@ pub enum Command {
     },
     Copy {
         query: Sql,
+        options: CopyOptions,
+    },
+    /// COPY FROM STDIN. `table` is SQL text, and `columns` is empty if there is no column list.
+    CopyFrom {
+        table: String,
+        columns: Vec<String>,
         options: CopyOptions,
     },
     Declare {
@@ -64,7 +71,11 @@ pub enum Command {
 /// A transaction control statement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Control {
-    Begin { is_read_only: bool },
+    Begin {
+        is_read_only: bool,
+    },
+    /// SET TRANSACTION READ ONLY or READ WRITE.
+    SetReadOnly(bool),
     Commit,
     Rollback,
     Savepoint(String),
@@ -103,7 +114,7 @@ fn sql_at(text: &str, at: Range<usize>) -> Sql {
 fn read(text: &str) -> Result<Command> {
     let mut tokens = Tokens::new(text);
     let Some(first) = tokens.next() else { return Ok(Command::Empty) };
-    let (verb, tokens) = (first.text.to_ascii_uppercase(), &mut tokens);
+    let (verb, tokens) = (main_keyword(text).unwrap_or(first).text.to_ascii_uppercase(), &mut tokens);
     let command = match verb.as_str() {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Command::Transaction(control(&verb, tokens)?)
@@ -130,17 +141,14 @@ fn read(text: &str) -> Result<Command> {
                 "LISTEN and NOTIFY are not supported; consume a stream instead (see docs/guides/kafka.md)",
             ));
         }
-        "CALL" => {
-            return Err(unsupported(
-                "CALL is not supported; use `tollgate call`, the HTTP API or the VoltDB port",
-            ));
-        }
         "PREPARE" => {
             return Err(unsupported("PREPARE is not supported; use your driver's prepared statements"));
         }
         _ if is_query(text) => return Ok(Command::Query(sql_at(text, 0..text.len()))),
         _ => {
-            let object = tokens.find(|token| !token.is("unique")).filter(|token| token.kind == Kind::Word);
+            let object = tokens
+                .find(|token| !token.is_any(&["unique", "or", "replace"]))
+                .filter(|token| token.kind == Kind::Word);
             let object = object.filter(|_| ["CREATE", "ALTER", "DROP"].contains(&verb.as_str()));
             let tag = object.map_or(verb.clone(), |object| format!("{verb} {}", object.text.to_uppercase()));
             return Ok(Command::Change { sql: sql_at(text, 0..text.len()), tag });
@@ -151,19 +159,7 @@ fn read(text: &str) -> Result<Command> {
 
 /// Returns whether the statement is read-only, based on its first keyword after any WITH clause.
 fn is_query(text: &str) -> bool {
-    let mut tokens = Tokens::new(text);
-    while tokens.accept("(") {}
-    if !tokens.accept("with") {
-        return tokens.accept_any(&["select", "values", "table", "explain"]);
-    }
-    while let Some(token) = tokens.next() {
-        if token.is("select") || token.is("values") || token.is("(") && tokens.enclosed().is_err() {
-            break;
-        } else if ["insert", "upsert", "update", "delete"].iter().any(|verb| token.is(verb)) {
-            return false;
-        }
-    }
-    true
+    main_keyword(text).is_some_and(|word| word.is_any(&["(", "select", "with", "values", "table", "explain"]))
 }
 
 fn query(sql: Sql) -> Result<Sql> {
@@ -243,7 +239,9 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         return Ok(modes(tokens)?.map_or(Command::NoOp("SET"), set));
     }
     if tokens.accept("transaction") {
-        return modes(tokens).map(|_| Command::NoOp("SET"));
+        return Ok(
+            modes(tokens)?.map_or(Command::NoOp("SET"), |it| Command::Transaction(Control::SetReadOnly(it)))
+        );
     }
     let is_local = tokens.accept("local");
     if !tokens.clone().accept("session authorization") {
@@ -253,6 +251,16 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
     tokens.accept_any(&["=", "to"]);
     if tokens.accept_any(&["default", "local"]) {
         return Ok(Command::Set { name, value: None, is_local });
+    }
+    if name == "timezone" && tokens.accept("interval") {
+        let offset = tokens.value("an offset such as '+02:00'")?;
+        let is_hours =
+            !offset.contains([':', '.']) && !tokens.clone().accept("hour to") && tokens.accept("hour");
+        if offset.matches(':').count() == 1 {
+            tokens.accept("hour to minute");
+        }
+        let value = format!("INTERVAL '{offset}{}'", if is_hours { " hours" } else { "" });
+        return Ok(Command::Set { name, value: Some(value), is_local });
     }
     let mut value = String::new();
     for token in tokens {
@@ -305,72 +313,20 @@ fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
             name(tokens)?;
         }
         let table = &text[start..tokens.clone().rest().start];
+        let mut list = tokens.clone();
         let columns = if tokens.accept("(") { &text[tokens.enclosed()?] } else { "*" };
+        if tokens.accept("from stdin") {
+            let columns =
+                if list.peek().is_some_and(|it| it.is("(")) { column_list(&mut list)? } else { Vec::new() };
+            let options = CopyOptions::parse(tokens, true)?;
+            return Ok(Command::CopyFrom { table: table.to_string(), columns, options });
+        }
         Sql { text: format!("SELECT {columns} FROM {table}"), offset: 0 }
     };
     if !tokens.accept("to stdout") {
         return Err(unsupported(
-            "only COPY TO STDOUT is supported; use psql's \\copy to export to a file, or `tollgate load` \
-             to import one",
+            "COPY supports only FROM STDIN and TO STDOUT; use psql's \\copy to read or write a file",
         ));
     }
-    tokens.accept("with");
-    Ok(Command::Copy { query, options: copy_options(tokens)? })
-}
-
-/// Parses COPY options in either the parenthesized or the legacy syntax.
-fn copy_options(tokens: &mut Tokens<'_>) -> Result<CopyOptions> {
-    let mut options = CopyOptions::default();
-    let value = |tokens: &mut Tokens<'_>| {
-        tokens.accept("as");
-        tokens.value("an option value")
-    };
-    let character = |tokens: &mut Tokens<'_>| match *value(tokens)?.as_bytes() {
-        [byte] if !b"\r\n".contains(&byte) => Ok(Some(byte)),
-        _ => Err(Error::new(
-            code::INVALID_VALUE,
-            "COPY DELIMITER, QUOTE and ESCAPE must be a single byte other than newline or carriage return",
-        )),
-    };
-    while tokens.peek().is_some() {
-        if tokens.accept_any(&["(", ",", ")", "format"]) {
-            continue;
-        }
-        match tokens.value("an option")?.as_str() {
-            "text" => options.format = CopyFormat::Text,
-            "csv" => options.format = CopyFormat::Csv,
-            "binary" => options.format = CopyFormat::Binary,
-            "header" => {
-                options.has_header = !tokens.accept_any(&["false", "off", "0"]);
-                tokens.accept_any(&["true", "on", "1"]);
-            }
-            "delimiter" => options.delimiter = character(tokens)?,
-            "quote" => options.quote = character(tokens)?,
-            "escape" => options.escape = character(tokens)?,
-            "null" => options.null = Some(check_null_string(value(tokens)?)?),
-            "force_quote" if tokens.accept("*") => options.quotes_all = true,
-            "force" if tokens.accept("quote *") => options.quotes_all = true,
-            "encoding" if crate::settings::is_utf8(&value(tokens)?) => {}
-            other => {
-                return Err(unsupported(&format!(
-                    "unsupported COPY option or value for {other:.40}; supported options are FORMAT \
-                     (text, csv, binary), HEADER, DELIMITER, NULL, QUOTE, ESCAPE, FORCE_QUOTE * and \
-                     ENCODING 'UTF8'"
-                )));
-            }
-        }
-    }
-    Ok(options)
-}
-
-/// Limits the length of the NULL string, which is repeated for every NULL and could inflate the output.
-fn check_null_string(text: String) -> Result<String> {
-    let limit = limits::POSTGRES_NAME_BYTES_MAX;
-    if text.len() > limit {
-        return Err(Error::new(
-            code::INVALID_VALUE,
-            format!("COPY NULL string must be at most {limit} bytes"),
-        ));
-    }
-    Ok(text)
+    Ok(Command::Copy { query, options: CopyOptions::parse(tokens, false)? })
 }

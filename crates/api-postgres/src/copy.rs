@@ -1,7 +1,13 @@
-//! Row encoding for `COPY … TO STDOUT` in text, CSV and binary format.
+//! The text, CSV and binary formats of COPY: their options, and the encoding and decoding of rows.
+
+mod decoder;
+mod options;
+
+pub(crate) use decoder::Decoder;
+pub(crate) use options::column_list;
 
 use crate::{message::Format, value};
-use tollgate_sql::{Column, Datum, SqlType};
+use tollgate_sql::{Column, Datum, SqlType, postgres::TimeZone};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum CopyFormat {
@@ -16,11 +22,15 @@ pub(crate) enum CopyFormat {
 pub struct CopyOptions {
     pub(crate) format: CopyFormat,
     pub(crate) has_header: bool,
+    /// Whether the header must list the column names (HEADER MATCH).
+    matches_header: bool,
     pub(crate) delimiter: Option<u8>,
     pub(crate) null: Option<String>,
     pub(crate) quote: Option<u8>,
     pub(crate) escape: Option<u8>,
     pub(crate) quotes_all: bool,
+    force_null: Vec<String>,
+    force_not_null: Vec<String>,
 }
 
 /// Header of the binary format: the signature, zero flags and an empty header extension.
@@ -28,29 +38,49 @@ pub(crate) const BINARY_HEADER: &[u8] = b"PGCOPY\n\xff\r\n\0\0\0\0\0\0\0\0\0";
 pub(crate) const BINARY_TRAILER: &[u8] = b"\xff\xff";
 
 impl CopyOptions {
+    fn delimiter(&self) -> u8 {
+        self.delimiter.unwrap_or(if self.format == CopyFormat::Csv { b',' } else { b'\t' })
+    }
+
+    fn null(&self) -> &[u8] {
+        self.null.as_deref().unwrap_or(if self.format == CopyFormat::Csv { "" } else { "\\N" }).as_bytes()
+    }
+
+    fn quote(&self) -> u8 {
+        self.quote.unwrap_or(b'"')
+    }
+
+    fn escape(&self) -> u8 {
+        self.escape.unwrap_or(self.quote())
+    }
+
     pub(crate) fn write_header(&self, out: &mut Vec<u8>, columns: &[Column]) {
         let names: Vec<Datum> = columns.iter().map(|column| Datum::text(&column.name)).collect();
-        self.write_line(out, names.iter().map(|name| (name, SqlType::Text)));
+        self.write_line(out, names.iter().map(|name| (name, SqlType::Text)), &TimeZone::UTC);
     }
 
-    pub(crate) fn write_row(&self, out: &mut Vec<u8>, row: &[Datum], columns: &[Column]) {
+    pub(crate) fn write_row(&self, out: &mut Vec<u8>, row: &[Datum], columns: &[Column], zone: &TimeZone) {
         let cells = row.iter().zip(columns.iter().map(|column| column.sql_type));
         if self.format != CopyFormat::Binary {
-            return self.write_line(out, cells);
+            return self.write_line(out, cells, zone);
         }
         out.extend((row.len() as u16).to_be_bytes());
-        cells.for_each(|(datum, sql_type)| value::write(out, datum, sql_type, Format::Binary));
+        cells.for_each(|(datum, sql_type)| value::write(out, datum, sql_type, Format::Binary, zone));
     }
 
-    fn write_line<'a>(&self, out: &mut Vec<u8>, cells: impl Iterator<Item = (&'a Datum, SqlType)>) {
+    fn write_line<'a>(
+        &self,
+        out: &mut Vec<u8>,
+        cells: impl Iterator<Item = (&'a Datum, SqlType)>,
+        zone: &TimeZone,
+    ) {
         let is_csv = self.format == CopyFormat::Csv;
-        let delimiter = self.delimiter.unwrap_or(if is_csv { b',' } else { b'\t' });
-        let null = self.null.as_deref().unwrap_or(if is_csv { "" } else { "\\N" }).as_bytes();
+        let (delimiter, null) = (self.delimiter(), self.null());
         let mut text = Vec::new();
         for (position, (datum, sql_type)) in cells.enumerate() {
             out.extend((position > 0).then_some(delimiter));
             text.clear();
-            value::write_text(&mut text, datum, sql_type);
+            value::write_text(&mut text, datum, sql_type, zone);
             if datum.is_null() {
                 out.extend(null);
             } else if is_csv {
@@ -63,8 +93,7 @@ impl CopyOptions {
     }
 
     fn write_csv(&self, out: &mut Vec<u8>, text: &[u8], delimiter: u8, null: &[u8]) {
-        let quote = self.quote.unwrap_or(b'"');
-        let escape = self.escape.unwrap_or(quote);
+        let (quote, escape) = (self.quote(), self.escape());
         let is_special = |byte: &u8| [delimiter, quote, b'\n', b'\r'].contains(byte);
         // `\.` must be quoted, because COPY FROM treats it as the end-of-data marker.
         if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {

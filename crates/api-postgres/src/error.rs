@@ -1,5 +1,6 @@
 //! Errors reported to clients, and their SQLSTATE codes.
 
+use tollgate_services::sql::Diagnostic;
 use tollgate_sys::memory_pool::OutOfMemory;
 
 /// A SQLSTATE code from appendix A of the PostgreSQL manual.
@@ -13,11 +14,11 @@ pub(crate) mod code {
     pub(crate) const NOT_SUPPORTED: Code = "0A000";
     pub(crate) const DATA_EXCEPTION: Code = "22000";
     pub(crate) const OUT_OF_RANGE: Code = "22003";
-    pub(crate) const DIVISION_BY_ZERO: Code = "22012";
     pub(crate) const NOT_UTF8: Code = "22021";
     pub(crate) const INVALID_VALUE: Code = "22023";
     pub(crate) const INVALID_TEXT: Code = "22P02";
     pub(crate) const INVALID_BINARY: Code = "22P03";
+    pub(crate) const BAD_COPY_FORMAT: Code = "22P04";
     pub(crate) const CONSTRAINT_VIOLATION: Code = "23000";
     pub(crate) const NOT_NULL_VIOLATION: Code = "23502";
     pub(crate) const UNIQUE_VIOLATION: Code = "23505";
@@ -30,14 +31,11 @@ pub(crate) mod code {
     pub(crate) const INVALID_PASSWORD: Code = "28P01";
     pub(crate) const UNKNOWN_CURSOR: Code = "34000";
     pub(crate) const UNKNOWN_SAVEPOINT: Code = "3B001";
-    pub(crate) const SERIALIZATION_FAILURE: Code = "40001";
     pub(crate) const COMPLETION_UNKNOWN: Code = "40003";
     pub(crate) const INSUFFICIENT_PRIVILEGE: Code = "42501";
     pub(crate) const SYNTAX: Code = "42601";
     pub(crate) const UNKNOWN_COLUMN: Code = "42703";
     pub(crate) const UNKNOWN_OBJECT: Code = "42704";
-    pub(crate) const TYPE_MISMATCH: Code = "42804";
-    pub(crate) const UNKNOWN_FUNCTION: Code = "42883";
     pub(crate) const UNKNOWN_TABLE: Code = "42P01";
     pub(crate) const DUPLICATE_CURSOR: Code = "42P03";
     pub(crate) const DUPLICATE_STATEMENT: Code = "42P05";
@@ -53,6 +51,35 @@ pub(crate) mod code {
     pub(crate) const INTERNAL: Code = "XX000";
 }
 
+/// Returns the SQLSTATE of rejected DDL. The parser, planner and store report these errors only as text, so
+/// the first matching phrase decides.
+pub(crate) fn ddl_code(message: &str) -> Code {
+    const PHRASES: [(&[&str], Code); 20] = [
+        (&["violates check constraint"], "23514"),
+        (&["violates unique constraint"], code::UNIQUE_VIOLATION),
+        (&["is not a valid", "NOT NULL"], code::NOT_NULL_VIOLATION),
+        (&["have no value"], code::NOT_NULL_VIOLATION),
+        (&["not supported"], code::NOT_SUPPORTED),
+        (&["drop the dependent object"], "2BP01"),
+        (&["already has a column"], "42701"),
+        (&["constraint ", "already exists"], "42710"),
+        (&["procedure ", "already exists"], "42723"),
+        (&["already exists"], "42P07"),
+        (&["has no column"], code::UNKNOWN_COLUMN),
+        (&["has no key"], code::UNKNOWN_OBJECT),
+        (&[": index ", "does not exist"], code::UNKNOWN_OBJECT),
+        (&[": table ", "does not exist"], code::UNKNOWN_TABLE),
+        (&["line ", ": view ", "does not exist"], code::UNKNOWN_TABLE),
+        (&["out of range"], code::OUT_OF_RANGE),
+        (&["cannot evaluate check constraint"], code::DATA_EXCEPTION),
+        (&[" a valid "], code::DATA_EXCEPTION),
+        (&["cannot convert '"], code::INVALID_TEXT),
+        (&["expected ", ", found "], code::SYNTAX),
+    ];
+    let found = PHRASES.iter().find(|(phrases, _)| phrases.iter().all(|phrase| message.contains(phrase)));
+    found.map_or(code::INVALID_DEFINITION, |(_, code)| code)
+}
+
 /// The contents of an `ErrorResponse` message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, serde::Serialize, serde::Deserialize)]
 #[error("{message}")]
@@ -61,6 +88,9 @@ pub struct Error {
     pub(crate) message: String,
     /// One-based character position in the client's query string.
     pub(crate) position: Option<usize>,
+    /// Further fields of the message, such as the hint, each with its type byte.
+    #[serde(default)]
+    pub(crate) fields: Vec<(u8, String)>,
     /// Whether the connection is closed after this error.
     pub(crate) is_fatal: bool,
 }
@@ -68,8 +98,14 @@ pub struct Error {
 pub(crate) type Result<T> = std::result::Result<T, Error>;
 
 impl Error {
-    pub(crate) fn new(code: Code, message: impl Into<String>) -> Error {
-        Error { code: code.into(), message: message.into(), position: None, is_fatal: false }
+    pub(crate) fn new(code: &str, message: impl Into<String>) -> Error {
+        Error {
+            code: code.to_string().into(),
+            message: message.into(),
+            position: None,
+            fields: Vec::new(),
+            is_fatal: false,
+        }
     }
 
     pub(crate) fn fatal(code: Code, message: impl Into<String>) -> Error {
@@ -79,6 +115,20 @@ impl Error {
     /// Shifts the error position by `characters`, making it relative to the enclosing query string.
     pub(crate) fn offset_by(self, characters: usize) -> Error {
         Error { position: self.position.map(|position| position + characters), ..self }
+    }
+}
+
+impl From<tollgate_sql::SqlError> for Error {
+    fn from(error: tollgate_sql::SqlError) -> Error {
+        Error { code: error.sqlstate().to_string().into(), ..Error::new(code::INTERNAL, error.message) }
+    }
+}
+
+impl From<Diagnostic> for Error {
+    fn from(Diagnostic { sqlstate, message, detail, hint, context, .. }: Diagnostic) -> Error {
+        let fields = [(b'D', detail), (b'H', hint), (b'W', context)];
+        let fields = fields.into_iter().filter_map(|(field, text)| Some((field, text?))).collect();
+        Error { code: sqlstate.into(), fields, ..Error::new(code::INTERNAL, message) }
     }
 }
 

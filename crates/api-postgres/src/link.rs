@@ -31,6 +31,8 @@ const CLOSE_LINGER: Duration = Duration::from_millis(50);
 
 pub(crate) struct Link {
     stream: BufReader<Stream>,
+    /// The unread bytes of the current `CopyData` message.
+    copy_bytes_left: usize,
     pub(crate) replies: Replies,
     /// The caller for whom the current reply was produced. Revoking their permissions interrupts a long
     /// reply.
@@ -39,11 +41,24 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(stream: Stream) -> Link {
-        Link { stream: BufReader::new(stream), replies: Replies::default(), caller: None }
+        Link { stream: BufReader::new(stream), replies: Replies::default(), caller: None, copy_bytes_left: 0 }
     }
 
     pub(crate) fn disconnect(&self) -> Disconnect {
         Disconnect::of(self.stream.get_ref())
+    }
+
+    /// Returns whether a complete message has already been received.
+    pub(crate) fn has_message(&self) -> bool {
+        let rest = self.stream.buffer().get(1..).unwrap_or_default();
+        rest.first_chunk().is_some_and(|length| u32::from_be_bytes(*length) as usize <= rest.len())
+    }
+
+    /// Returns the next piece of a `CopyData` message as a message of its own, so its size needs no limit.
+    async fn receive_copy_data(&mut self) -> io::Result<Option<(u8, Vec<u8>)>> {
+        let mut piece = vec![0; self.copy_bytes_left.min(GUARANTEED_REQUEST_BYTES)];
+        self.copy_bytes_left -= self.stream.read_exact(&mut piece).await?;
+        Ok(Some((b'd', piece)))
     }
 
     /// Returns the type byte and body of the next message, or `None` if the client has disconnected. Resizes
@@ -53,15 +68,23 @@ impl Link {
         bytes_max: usize,
         memory: &mut Reservation,
     ) -> io::Result<Option<(u8, Vec<u8>)>> {
+        if self.copy_bytes_left > 0 {
+            return self.receive_copy_data().await;
+        }
         let mut kind = [0];
         if self.stream.read(&mut kind).await? == 0 {
             return Ok(None);
         }
         let length = self.stream.read_u32().await?.to_be_bytes();
-        let bytes = match message::body_bytes(length, bytes_max) {
-            Ok(bytes) => bytes,
-            Err(error) => return Err(self.reject(error).await),
-        };
+        let bytes =
+            match message::body_bytes(length, if kind == *b"d" { i32::MAX as usize } else { bytes_max }) {
+                Ok(bytes) if kind == *b"d" => {
+                    self.copy_bytes_left = bytes;
+                    return self.receive_copy_data().await;
+                }
+                Ok(bytes) => bytes,
+                Err(error) => return Err(self.reject(error).await),
+            };
         // Read the start of the body first, so that a client cannot reserve memory just by sending a length.
         let (mut body, first) = (Vec::new(), bytes.min(GUARANTEED_REQUEST_BYTES));
         if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {

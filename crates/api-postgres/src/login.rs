@@ -133,13 +133,18 @@ pub(crate) fn apply_startup_settings(startup: &Startup, settings: &mut Settings)
     let parameters = startup.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     let parameters = parameters
         .filter(|(name, _)| !["user", "database", "options"].contains(name) && !name.starts_with("_pq_."));
-    let options = startup.parameter("options").unwrap_or_default().split_whitespace();
-    let options =
-        options.filter_map(|option| option.trim_start_matches("-c").trim_start_matches("--").split_once('='));
-    for (name, value) in parameters.chain(options) {
-        // Ignore warnings, because drivers send their local time zone automatically. The client learns the
-        // effective values from `ParameterStatus` messages.
-        settings.set(name, Some(value), false)?;
+    // A backslash escapes a space. The message cannot contain a zero byte, so one can stand in for it.
+    let options = startup.parameter("options").unwrap_or_default().replace("\\ ", "\0");
+    for option in options.split_whitespace().filter(|word| *word != "-c") {
+        let Some((name, value)) = option.trim_start_matches("-c").trim_start_matches("--").split_once('=')
+        else {
+            let message = format!("unsupported option {option:.40}; expected -c name=value");
+            return Err(Error::new(code::SYNTAX, message.replace('\0', " ")));
+        };
+        settings.set(&name.replace(['-', '\0'], "_"), Some(&value.replace('\0', " ")), false)?;
+    }
+    for (name, value) in parameters {
+        settings.set(&name.replace('-', "_"), Some(value), false)?;
     }
     settings.begin_session();
     Ok(())

@@ -101,8 +101,10 @@ pub enum Message<'a> {
     Flush,
     Sync,
     Terminate,
-    /// Data for a rejected COPY. The protocol requires the server to ignore it.
-    CopyData,
+    /// Outside a COPY, this and the next two messages are ignored.
+    CopyData(&'a [u8]),
+    CopyDone,
+    CopyFail(&'a [u8]),
 }
 
 fn violation(message: impl Into<String>) -> Error {
@@ -272,7 +274,9 @@ impl<'a> Message<'a> {
             b'H' => Message::Flush,
             b'S' => Message::Sync,
             b'X' => Message::Terminate,
-            b'd' | b'c' | b'f' => return Ok(Message::CopyData),
+            b'd' => return Ok(Message::CopyData(body)),
+            b'c' => return Ok(Message::CopyDone),
+            b'f' => return Ok(Message::CopyFail(body)),
             _ => {
                 let message = format!("unsupported frontend message type {:?}", char::from(kind));
                 return Err(Error::fatal(code::PROTOCOL_VIOLATION, message));

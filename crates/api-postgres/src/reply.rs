@@ -121,8 +121,9 @@ impl Replies {
         });
     }
 
-    pub(crate) fn copy_out_response(&mut self, format: Format, columns: usize) {
-        self.message(b'H', |out| {
+    /// Writes `CopyInResponse` (`G`) or `CopyOutResponse` (`H`).
+    pub(crate) fn copy_response(&mut self, kind: u8, format: Format, columns: usize) {
+        self.message(kind, |out| {
             out.push(format as u8);
             out.extend((columns as u16).to_be_bytes());
             (0..columns).for_each(|_| out.extend((format as i16).to_be_bytes()));
@@ -131,18 +132,24 @@ impl Replies {
 
     pub(crate) fn error(&mut self, error: &Error) {
         let severity = if error.is_fatal { "FATAL" } else { "ERROR" };
-        self.report(b'E', severity, &error.code, &error.message, error.position);
+        self.report(b'E', severity, error);
     }
 
     pub(crate) fn warning(&mut self, code: Code, message: &str) {
-        self.report(b'N', "WARNING", code, message, None);
+        self.notice("WARNING", &Error::new(code, message));
     }
 
-    fn report(&mut self, kind: u8, severity: &str, code: &str, message: &str, position: Option<usize>) {
-        let position = position.map(|position| position.to_string());
-        let fields = [(b'S', severity), (b'V', severity), (b'C', code), (b'M', message)];
+    pub(crate) fn notice(&mut self, severity: &str, contents: &Error) {
+        self.report(b'N', severity, contents);
+    }
+
+    fn report(&mut self, kind: u8, severity: &str, error: &Error) {
+        let position = error.position.map(|position| position.to_string());
+        let fields = [(b'S', severity), (b'V', severity), (b'C', &error.code), (b'M', &error.message)];
+        let fields =
+            fields.into_iter().chain(error.fields.iter().map(|(field, text)| (*field, text.as_str())));
         self.message(kind, |out| {
-            for (field, value) in fields.into_iter().chain(position.as_deref().map(|at| (b'P', at))) {
+            for (field, value) in fields.chain(position.as_deref().map(|at| (b'P', at))) {
                 out.push(field);
                 text(out, value);
             }

@@ -9,9 +9,15 @@ use crate::{
 };
 use std::{collections::BTreeMap, time::Duration};
 use tollgate_config::limits;
+use tollgate_sql::postgres::{TimeZone, datetime::session_zone};
 
 /// The PostgreSQL version that is emulated. Clients use it to choose their catalog queries.
 pub(crate) const SERVER_VERSION: &str = concat!("15.0 (Tollgate ", env!("CARGO_PKG_VERSION"), ")");
+
+/// The value of `statement_timeout` that selects the server's default limit. SET stores the same duration as
+/// `10s`, so the two can be distinguished.
+const DEFAULT_TIMEOUT: &str = "10000ms";
+const _: () = assert!(limits::QUERY_MAX_MS == 10_000);
 
 #[derive(Clone, Copy)]
 enum Rule {
@@ -20,11 +26,13 @@ enum Rule {
     /// Accepts any value. The setting is informational or has no effect.
     Any,
     Boolean,
+    Count,
     Time,
     /// Supports only one value. Values that fail the predicate are rejected with the given reason.
     Only(fn(&str) -> bool, &'static str),
-    /// Like `Only`, but warns instead of failing, because drivers set it automatically.
-    Preferred(fn(&str) -> bool, &'static str),
+    /// Like `Only`, but stores the value. All accepted values have the same effect.
+    Equivalent(fn(&str) -> bool, &'static str),
+    TimeZone,
 }
 
 pub(crate) struct Setting {
@@ -52,8 +60,12 @@ pub(crate) fn is_utf8(value: &str) -> bool {
     is_one_of(value.trim_matches('\''), &["utf8", "utf-8", "unicode", "sql_ascii"])
 }
 
-fn is_utc(value: &str) -> bool {
-    is_one_of(value, &["utc", "etc/utc", "gmt", "etc/gmt", "z", "0", "+00:00"])
+fn is_iso_mdy(value: &str) -> bool {
+    value.split(',').all(|word| is_one_of(word.trim(), &["iso", "mdy", "us", "noneuropean", "default"]))
+}
+
+fn includes_public(path: &str) -> bool {
+    path.split(',').map(str::trim).any(|schema| schema == "\"public\"" || is_one_of(schema, &["public"]))
 }
 
 fn is_on(value: &str) -> bool {
@@ -68,27 +80,31 @@ pub(crate) const SETTINGS: &[Setting] = &[
     setting(
         "bytea_output",
         "hex",
-        Rule::Preferred(|value| is_one_of(value, &["hex"]), "only the hex format is supported"),
+        Rule::Only(|value| is_one_of(value, &["hex"]), "only the hex format is supported"),
     ),
     reported("client_encoding", "UTF8", Rule::Only(is_utf8, "only UTF8 is supported")),
     setting("client_min_messages", "notice", Rule::Any),
     reported(
         "DateStyle",
         "ISO, MDY",
-        Rule::Only(|value| value.to_lowercase().contains("iso"), "only the ISO style is supported"),
+        Rule::Only(is_iso_mdy, "only 'ISO, MDY' is supported; use to_char and to_date"),
     ),
     setting("default_table_access_method", "heap", Rule::Fixed),
     setting("default_tablespace", "", Rule::Any),
     setting("default_transaction_isolation", "read committed", ISOLATION),
     reported("default_transaction_read_only", "off", Rule::Boolean),
-    setting("extra_float_digits", "1", Rule::Any),
+    setting(
+        "extra_float_digits",
+        "1",
+        Rule::Equivalent(|value| is_one_of(value, &["1", "2", "3"]), "only 1, 2 and 3 are supported"),
+    ),
     setting("idle_in_transaction_session_timeout", "0", Rule::Any),
     reported("in_hot_standby", "off", Rule::Fixed),
     reported("integer_datetimes", "on", Rule::Fixed),
     reported(
         "IntervalStyle",
         "postgres",
-        Rule::Preferred(|value| is_one_of(value, &["postgres"]), "only the postgres style is supported"),
+        Rule::Only(|value| is_one_of(value, &["postgres"]), "only the postgres style is supported"),
     ),
     reported("is_superuser", "off", Rule::Fixed),
     setting("jit", "off", Rule::Any),
@@ -105,7 +121,11 @@ pub(crate) const SETTINGS: &[Setting] = &[
             "switching roles is not supported; log in as another user",
         ),
     ),
-    setting("search_path", "\"$user\", public", Rule::Any),
+    setting(
+        "search_path",
+        "\"$user\", public",
+        Rule::Equivalent(includes_public, "the path must include public, which holds all tables"),
+    ),
     reported("server_encoding", "UTF8", Rule::Fixed),
     reported("server_version", SERVER_VERSION, Rule::Fixed),
     setting("server_version_num", "150000", Rule::Fixed),
@@ -115,8 +135,9 @@ pub(crate) const SETTINGS: &[Setting] = &[
         "on",
         Rule::Only(is_on, "cannot be turned off; use E'…' for backslash escapes"),
     ),
-    setting("statement_timeout", "0", Rule::Time),
-    reported("TimeZone", "UTC", Rule::Preferred(is_utc, "only UTC is supported")),
+    setting("statement_timeout", DEFAULT_TIMEOUT, Rule::Time),
+    reported("TimeZone", "UTC", Rule::TimeZone),
+    setting("tollgate.copy_batch_rows", "0", Rule::Count),
     setting("tollgate.may_be_stale", "on", Rule::Boolean),
     setting("transaction_isolation", "read committed", ISOLATION),
     setting("transaction_read_only", "off", Rule::Fixed),
@@ -141,12 +162,22 @@ pub(crate) fn find(name: &str) -> Result<&'static Setting> {
     })
 }
 
-/// Parses an integer with an optional unit. The default unit is milliseconds.
-fn parse_duration(value: &str) -> Option<Duration> {
-    let (number, unit) = value.split_at(value.find(|c: char| !c.is_ascii_digit()).unwrap_or(value.len()));
-    let units = [("", 1), ("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000)];
-    let (_, ms) = units.iter().find(|(name, _)| *name == unit.trim())?;
-    Some(Duration::from_millis(u64::from(number.parse::<u32>().ok()?) * ms))
+/// Time units with their lengths in milliseconds.
+const TIME_UNITS: [(&str, f64); 7] =
+    [("h", 3.6e6), ("min", 6e4), ("s", 1e3), ("ms", 1.0), ("", 1.0), ("us", 1e-3), ("d", 8.64e7)];
+
+/// Parses a number with an optional unit into whole milliseconds.
+fn parse_duration(value: &str) -> Option<f64> {
+    let parse =
+        |(unit, ms): &(&str, f64)| Some(value.trim().strip_suffix(unit)?.trim().parse::<f64>().ok()? * ms);
+    let ms = TIME_UNITS.iter().find_map(parse)?.round_ties_even();
+    (0.0..=f64::from(i32::MAX)).contains(&ms).then_some(ms)
+}
+
+/// Formats a duration in the largest exact unit up to hours. An older leader cannot parse days.
+fn format_duration(ms: f64) -> String {
+    let unit = TIME_UNITS.iter().find(|(_, length)| ms > 0.0 && ms % length == 0.0);
+    unit.map_or("0".to_string(), |(unit, length)| format!("{}{unit}", ms / length))
 }
 
 impl Settings {
@@ -162,9 +193,13 @@ impl Settings {
         changed.map(|setting| (setting.name.into(), self.value(setting).into())).collect()
     }
 
-    pub(crate) fn with_overrides(overrides: Vec<(String, String)>) -> Settings {
+    /// Restores the settings of another node's session. Fails if only that node knows the time zone.
+    pub(crate) fn with_overrides(overrides: Vec<(String, String)>) -> Result<Settings> {
         let known = overrides.into_iter().filter_map(|(name, value)| Some((find(&name).ok()?.name, value)));
-        Settings { initial: known.collect(), ..Settings::default() }
+        let settings = Settings { initial: known.collect(), ..Settings::default() };
+        session_zone(settings.get("TimeZone"))
+            .map_err(|error| Error::new(code::INVALID_VALUE, error.message))?;
+        Ok(settings)
     }
 
     pub(crate) fn value(&self, setting: &Setting) -> &str {
@@ -182,8 +217,18 @@ impl Settings {
         self.value(find(name).expect("the name is listed in SETTINGS"))
     }
 
-    pub(crate) fn time(&self, name: &str) -> Duration {
-        parse_duration(self.get(name)).expect("the value was validated by `set`")
+    /// Returns the timeout that the client has set, if any.
+    pub(crate) fn statement_timeout(&self) -> Option<Duration> {
+        let value = Some(self.get("statement_timeout")).filter(|value| *value != DEFAULT_TIMEOUT)?;
+        let ms = parse_duration(value).filter(|ms| *ms > 0.0);
+        Some(ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms as u64)))
+    }
+
+    pub(crate) fn time_zone(&self) -> TimeZone {
+        match self.get("TimeZone") {
+            "UTC" => TimeZone::UTC,
+            name => session_zone(name).expect("the value was validated").0,
+        }
     }
 
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &str)> {
@@ -206,18 +251,28 @@ impl Settings {
                 return reject(code::INVALID_VALUE, "the value is too long");
             }
             (Some(_), Rule::Fixed) => return reject(code::FIXED_SETTING, "parameter cannot be changed"),
-            (Some(value), Rule::Only(accepts, _) | Rule::Preferred(accepts, _)) if accepts(value) => initial,
-            (Some(_), Rule::Only(_, reason)) => return reject(code::NOT_SUPPORTED, reason),
-            (Some(_), Rule::Preferred(_, reason)) => {
+            (Some(value), Rule::Only(accepts, _)) if accepts(value) => initial,
+            (Some(value), Rule::Equivalent(accepts, _)) if accepts(value) => value,
+            // Active Record sets this style on every connection.
+            (Some("iso_8601"), Rule::Only(_, reason)) if name == "IntervalStyle" => {
                 return Ok(Some(format!("{name} remains {initial}: {reason}")));
             }
+            (Some(_), Rule::Only(_, reason) | Rule::Equivalent(_, reason)) => {
+                return reject(code::NOT_SUPPORTED, reason);
+            }
+            (Some(value), Rule::TimeZone) => {
+                &session_zone(value).map_err(|error| Error::new(code::INVALID_VALUE, error.message))?.1
+            }
+            (Some(value), Rule::Count) if value.parse::<u32>().is_ok() => value,
+            (Some(_), Rule::Count) => return reject(code::INVALID_VALUE, "expected a non-negative integer"),
             (Some(value), Rule::Boolean) if is_on(value) => "on",
             (Some(value), Rule::Boolean) if is_one_of(value, &["off", "false", "no", "0"]) => "off",
             (Some(_), Rule::Boolean) => return reject(code::INVALID_VALUE, "expected on or off"),
-            (Some(value), Rule::Time) if parse_duration(value).is_none() => {
+            (Some(value), Rule::Time) if let Some(ms) = parse_duration(value) => &format_duration(ms),
+            (Some(_), Rule::Time) => {
                 return reject(code::INVALID_VALUE, "expected a duration such as 0, '500ms' or '30s'");
             }
-            (Some(value), Rule::Time | Rule::Any) => value,
+            (Some(value), Rule::Any) => value,
         };
         let value = value.to_string();
         self.local.remove(name);

@@ -1,8 +1,7 @@
-//! Read-only transaction blocks.
+//! Transaction blocks.
 //!
-//! A partition never waits for a client, so every write commits on its own and cannot be rolled back. Many
-//! drivers open a transaction block automatically, so blocks are accepted but reject writes. ROLLBACK affects
-//! only settings and cursors.
+//! A partition never waits for a client, so a block can write only if its COMMIT arrives together with the
+//! writes. Many drivers open a block automatically, so other blocks are accepted but reject writes.
 
 use crate::{
     command::Control,
@@ -16,6 +15,7 @@ pub(crate) struct Transaction {
     /// The state at the start of the block and at each savepoint. Empty outside a block.
     marks: Vec<Mark>,
     has_failed: bool,
+    is_read_only: bool,
 }
 
 struct Mark {
@@ -28,6 +28,14 @@ struct Mark {
 pub(crate) struct Outcome {
     pub(crate) tag: &'static str,
     pub(crate) warning: Option<(Code, &'static str)>,
+}
+
+/// Returns the error for a write whose result the client awaits inside a transaction block.
+pub(crate) fn interactive_write() -> Error {
+    let message = "cannot write inside a transaction block because writes cannot be rolled back; nothing was \
+         written. Enable autocommit (in Spark, set isolationLevel to NONE). To make several writes \
+         atomic, send them in one message or batch, or use a stored procedure";
+    Error::new(code::READ_ONLY_TRANSACTION, message)
 }
 
 impl Transaction {
@@ -56,11 +64,9 @@ impl Transaction {
         Ok(())
     }
 
-    pub(crate) fn check_writable(&self, settings: &Settings) -> Result<()> {
-        let message = if self.is_open() {
-            "cannot write inside a transaction block because writes cannot be rolled back; nothing was \
-             written. Enable autocommit (in Spark, set isolationLevel to NONE). To make several writes \
-             atomic, send them in one message or use a stored procedure"
+    pub(crate) fn check_read_write(&self, settings: &Settings) -> Result<()> {
+        let message = if self.is_read_only {
+            "cannot write in a read-only transaction"
         } else if settings.get("default_transaction_read_only") == "on" {
             "cannot write because default_transaction_read_only is on"
         } else {
@@ -75,11 +81,16 @@ impl Transaction {
         }
         let no_block = (
             code::NO_TRANSACTION,
-            "there is no transaction in progress; each statement was committed separately",
+            "there is no transaction in progress; earlier requests were committed separately",
         );
         let mut warning = None;
         let tag = match control {
-            Control::Begin { .. } => {
+            Control::SetReadOnly(is_read_only) => {
+                self.is_read_only = *is_read_only && self.is_open();
+                "SET"
+            }
+            Control::Begin { is_read_only } => {
+                self.is_read_only |= is_read_only;
                 if self.is_open() {
                     warning = Some((code::ACTIVE_TRANSACTION, "there is already a transaction in progress"));
                 } else {

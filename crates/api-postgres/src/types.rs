@@ -1,7 +1,10 @@
 //! PostgreSQL type OIDs and their mapping to and from Tollgate's SQL types.
 
 use crate::reply::Field;
-use tollgate_schema::types::Type;
+use tollgate_schema::{
+    refinement::{DeclaredType, Refinement},
+    types::Type,
+};
 use tollgate_sql::{Column, SqlType};
 
 pub(crate) const NAME: u32 = 19;
@@ -50,15 +53,17 @@ pub(crate) const TYPES: &[PgType] = &[
     pg_type([1700, 1231], ["numeric", "numeric"], -1, "N", SqlType::Decimal),
     pg_type([2950, 2951], ["uuid", "uuid"], 16, "U", SqlType::Uuid),
     pg_type([18, 1002], ["char", "\"char\""], 1, "Z", SqlType::Text),
-    pg_type([NAME, 1003], ["name", "name"], 64, "S", SqlType::Text),
-    pg_type([OID, 1028], ["oid", "oid"], 4, "N", SqlType::BigInt),
-    pg_type([114, 199], ["json", "json"], -1, "U", SqlType::Text),
-    pg_type([700, 1021], ["float4", "real"], 4, "N", SqlType::Float),
+    pg_type([NAME, 1003], ["name", "name"], 64, "S", SqlType::Name),
+    pg_type([OID, 1028], ["oid", "oid"], 4, "N", SqlType::Oid),
+    pg_type([114, 199], ["json", "json"], -1, "U", SqlType::Json),
+    pg_type([3802, 3807], ["jsonb", "jsonb"], -1, "U", SqlType::Jsonb),
+    pg_type([700, 1021], ["float4", "real"], 4, "N", SqlType::Real),
     pg_type([1042, 1014], ["bpchar", "character"], -1, "S", SqlType::Text),
-    pg_type([VARCHAR, 1015], ["varchar", "character varying"], -1, "S", SqlType::Text),
+    pg_type([VARCHAR, 1015], ["varchar", "character varying"], -1, "S", SqlType::Varchar),
     // `pg_proc` reports this as the return type of procedures.
     pg_type([2249, 2287], ["record", "record"], -1, "P", SqlType::Text),
-    pg_type([1114, 1115], ["timestamp", "timestamp without time zone"], 8, "D", SqlType::Timestamp),
+    pg_type([1114, 1115], ["timestamp", "timestamp without time zone"], 8, "D", SqlType::LocalTimestamp),
+    pg_type([1083, 1183], ["time", "time without time zone"], 8, "D", SqlType::Time),
 ];
 
 /// Looks up a type by OID. For an array OID, returns the element type and `true`.
@@ -86,13 +91,20 @@ pub(crate) fn oid_of(sql_type: SqlType) -> u32 {
 
 /// Returns the OID and type modifier of a column type. The modifier encodes the length, or the precision and
 /// scale.
-pub(crate) fn of_column(column_type: Type) -> (u32, i64) {
-    match column_type {
-        tollgate_schema::types::TEXT => (TEXT, -1),
-        Type::Varchar { max, .. } => (VARCHAR, i64::from(max) + 4),
-        Type::Decimal => (oid_of(SqlType::Decimal), (38 << 16 | 12) + 4),
-        other => (oid_of(other.into()), -1),
-    }
+pub(crate) fn of_column(declared: impl Into<DeclaredType>) -> (u32, i64) {
+    let declared = declared.into();
+    let modifier = match (declared.refinement, declared.storage) {
+        (Some(Refinement::Numeric { precision, scale }), _) => {
+            (i64::from(precision) << 16 | i64::from(scale)) + 4
+        }
+        (Some(other), _) => other.time_precision().map_or(-1, i64::from),
+        (None, tollgate_schema::types::TEXT) => -1,
+        (None, Type::Varchar { max, .. }) => i64::from(max) + 4,
+        // Without a precision and scale, Spark would assume 20 integer digits.
+        (None, Type::Decimal) => (38 << 16 | 12) + 4,
+        (None, _) => -1,
+    };
+    (oid_of(declared.into()), modifier)
 }
 
 /// Implements PostgreSQL's `format_type`.
@@ -101,9 +113,12 @@ pub(crate) fn format(oid: u32, modifier: i64) -> Option<String> {
     let size = match (known.name, modifier.saturating_sub(4)) {
         ("varchar" | "bpchar", length @ 0..) => format!("({length})"),
         ("numeric", digits @ 0..) => format!("({},{})", digits >> 16, digits & 0xffff),
+        ("time" | "timestamp" | "timestamptz", _) if modifier >= 0 => format!("({modifier})"),
         _ => String::new(),
     };
-    Some(format!("{}{size}{}", known.long_name, if is_array { "[]" } else { "" }))
+    let (name, zone) =
+        known.long_name.split_at(known.long_name.find(" with").unwrap_or(known.long_name.len()));
+    Some(format!("{name}{size}{zone}{}", if is_array { "[]" } else { "" }))
 }
 
 pub(crate) fn bytes_of(oid: u32) -> i16 {
@@ -111,9 +126,11 @@ pub(crate) fn bytes_of(oid: u32) -> i16 {
 }
 
 pub(crate) fn field(column: &Column) -> Field {
-    let type_oid = column.declared.map_or_else(|| oid_of(column.sql_type), |declared| of_column(declared).0);
-    // Always report DECIMAL's fixed precision and scale. Otherwise Spark assumes 20 integer digits.
-    let type_modifier =
-        if column.sql_type == SqlType::Decimal { of_column(Type::Decimal).1 as i32 } else { -1 };
-    Field { name: column.name.clone(), type_oid, type_bytes: bytes_of(type_oid), type_modifier }
+    let (type_oid, modifier) = column.declared.map_or_else(|| (oid_of(column.sql_type), -1), of_column);
+    Field {
+        name: column.name.clone(),
+        type_oid,
+        type_bytes: bytes_of(type_oid),
+        type_modifier: modifier as i32,
+    }
 }

@@ -174,6 +174,9 @@ pub struct Limits {
     /// Limit on the total size of the stored model files.
     #[serde(deserialize_with = "units::bytes")]
     pub model_bytes: u64,
+    /// The longest timeout that a client can set for an ad hoc SQL statement. 0 means no limit.
+    #[serde(deserialize_with = "units::milliseconds")]
+    pub sql_timeout_ms: u64,
 }
 
 /// Retention of the responses that are stored for idempotency keys.
@@ -320,6 +323,7 @@ impl Default for Limits {
             disk_free_bytes: 1 << 30,
             stream_rows: 1_000_000,
             model_bytes: 1 << 30,
+            sql_timeout_ms: 600_000,
         }
     }
 }

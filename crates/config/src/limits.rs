@@ -228,7 +228,7 @@ pub const CONCURRENT_QUERIES_MAX: usize = 2;
 /// Maximum running and queued queries. Further ones are rejected as busy.
 pub const QUERIES_WAITING_MAX: usize = 256;
 
-/// Time limit for an ad hoc query, excluding the time it yields to other work. Callers can set a lower one.
+/// Time limit for an ad hoc query whose caller sets no timeout, excluding the time it yields to other work.
 pub const QUERY_MAX_MS: u64 = 10_000;
 
 /// Time that `@Quiesce` waits for the WAL.
@@ -293,6 +293,27 @@ pub const POSTGRES_NAME_BYTES_MAX: usize = 256;
 
 /// Maximum statements per message. They are split on the network thread.
 pub const POSTGRES_STATEMENTS_MAX: usize = 1_000;
+
+/// Maximum statements in an atomic batch of the extended query protocol.
+pub const POSTGRES_BATCH_STATEMENTS_MAX: usize = 100_000;
+
+/// Maximum memory for the buffered statements of a batch or the buffered rows of a COPY.
+pub const POSTGRES_BATCH_BYTES_MAX: usize = 512 << 20;
+
+/// Maximum total statements in the trial runs of one batch. Each run starts from the first statement.
+pub const POSTGRES_TRIED_STATEMENTS_MAX: usize = 500_000;
+
+/// Maximum size of one row of COPY data, enough for the largest row in hexadecimal.
+pub const POSTGRES_COPY_ROW_BYTES_MAX: usize = 8 << 20;
+
+/// Maximum total size of the rows that a bulk load stores in one transaction, across all partitions.
+pub const BULK_LOAD_BYTES_MAX: usize = 256 << 20;
+
+/// The same limit in a cluster, where replicating a larger log record could outlast the election timeout.
+pub const CLUSTER_BULK_LOAD_BYTES_MAX: usize = 32 << 20;
+
+/// Time that a bulk load gets in addition to [`QUERY_MAX_MS`]. Its size limit bounds its work.
+pub const BULK_LOAD_EXTRA_MS: u64 = 50_000;
 
 /// Maximum prepared statements per connection. Drivers typically cache 100 to 256.
 pub const POSTGRES_PREPARED_MAX: usize = 1_000;

@@ -1,10 +1,9 @@
 //! PostgreSQL's system information functions: session state, object names and definitions, sizes and
-//! privileges. General-purpose SQL functions are in `tollgate-sql`.
+//! privileges. General-purpose SQL functions are in `tollgate-scalar`.
 
 use super::{
-    CatalogContext, PG_CATALOG, PUBLIC,
-    references::{self, name_parts},
-    relations::{CONSTRAINT_OFFSET, KEYWORDS, Kind, Relation, quote_name, quote_text},
+    CatalogContext, PG_CATALOG, PUBLIC, references,
+    relations::{CONSTRAINT_OFFSET, Kind, Relation, quote_name},
     table::array,
 };
 use crate::{
@@ -13,9 +12,8 @@ use crate::{
 };
 use std::sync::Arc;
 use tollgate_registry::privileges::Permission;
-use tollgate_schema::types::VALUE_BYTES_MAX;
 use tollgate_services::status::storage::TableStatus;
-use tollgate_sql::{Column, Datum, Function, SqlError, SqlType, TableFunction};
+use tollgate_sql::{Column, Datum, Function, SqlError, SqlType, TableFunction, postgres::text::KEYWORDS};
 
 type FunctionResult = Result<Datum, SqlError>;
 
@@ -27,10 +25,10 @@ const SESSION: &[Entry] = &[
     ("version", "-> text", |_, _| {
         Ok(format!("PostgreSQL {SERVER_VERSION} on {}", std::env::consts::ARCH).into())
     }),
-    ("current_database current_catalog", "-> text", |cx, _| Ok(cx.database().into())),
-    ("current_user session_user current_role user", "-> text", |cx, _| Ok(cx.user().into())),
-    ("current_schema", "-> text", |_, _| Ok(PUBLIC.name.into())),
-    ("current_schemas", "boolean -> text[]", |_, a| {
+    ("current_database current_catalog", "-> name", |cx, _| Ok(cx.database().into())),
+    ("current_user session_user current_role user", "-> name", |cx, _| Ok(cx.user().into())),
+    ("current_schema", "-> name", |_, _| Ok(PUBLIC.name.into())),
+    ("current_schemas", "boolean -> name[]", |_, a| {
         Ok(array((a[0] == true.into()).then_some(PG_CATALOG.name).into_iter().chain([PUBLIC.name])))
     }),
     ("current_setting", "text, boolean? -> text", |cx, a| match settings::find(a[0].as_str()) {
@@ -49,7 +47,9 @@ const SESSION: &[Entry] = &[
         Ok(settings.get(name).into())
     }),
     ("pg_backend_pid", "-> integer", |cx, _| Ok(i64::from(cx.viewer.process).into())),
-    ("pg_postmaster_start_time", "-> timestamp", |cx, _| Ok(Datum::Timestamp(cx.context.started_ms * 1000))),
+    ("pg_postmaster_start_time", "-> timestamptz", |cx, _| {
+        Ok(Datum::Timestamp(cx.context.started_ms * 1000))
+    }),
     // Queries run on the leader, so every node presents itself as a primary.
     ("pg_is_in_recovery pg_is_wal_replay_paused", "-> boolean", |_, _| Ok(false.into())),
     ("pg_my_temp_schema", "-> oid", |_, _| Ok(0.into())),
@@ -63,16 +63,12 @@ const SESSION: &[Entry] = &[
 ];
 
 const NAMES: &[Entry] = &[
-    ("quote_ident", "text -> text", |_, a| Ok(quote_name(a[0].as_str()).into())),
-    ("quote_literal", "printable -> text", |_, a| Ok(quote_text(a[0].as_str()).into())),
-    ("parse_ident", "text -> text[]", |_, a| Ok(array(name_parts(a[0].as_str())))),
-    ("format", "text, printable...? => text", |_, a| format(a[0].as_str(), &a[1..])),
     ("format_type", "oid, bigint => text", |_, a| {
         let modifier = if a[1].is_null() { -1 } else { a[1].integer() };
         let name = u32::try_from(a[0].integer()).ok().and_then(|oid| types::format(oid, modifier));
         Ok((!a[0].is_null()).then(|| name.unwrap_or("???".to_string())).into())
     }),
-    ("pg_get_userbyid", "oid -> text", |cx, a| {
+    ("pg_get_userbyid", "oid -> name", |cx, a| {
         let role = cx.roles().into_iter().find(|role| role.oid == a[0].integer());
         Ok(role.map_or_else(|| format!("unknown (OID={})", a[0]), |role| role.name).into())
     }),
@@ -86,7 +82,6 @@ const NAMES: &[Entry] = &[
     // Field accessors for the result of `_pg_expandarray`.
     (".x", "bigint[] -> bigint", |_, a| Ok(a[0].elements().first().cloned().into())),
     (".n", "bigint[] -> integer", |_, a| Ok(a[0].elements().get(1).cloned().into())),
-    ("json_build_object", "any...? => text", |_, a| json_object(a)),
 ];
 
 const DEFINITIONS: &[Entry] = &[
@@ -101,9 +96,14 @@ const DEFINITIONS: &[Entry] = &[
         Ok(definition.into())
     }),
     ("pg_get_constraintdef", "oid, boolean? -> text", |cx, a| {
+        if let Some(check) = cx.check(a[0].integer()) {
+            let (sql, is_pretty) = (&check.definition.sql, a.get(1) == Some(&Datum::Boolean(true)));
+            return Ok(if is_pretty { format!("CHECK ({sql})") } else { format!("CHECK (({sql}))") }.into());
+        }
         let index = cx.relation(a[0].integer().saturating_sub(CONSTRAINT_OFFSET));
         let text = |index: &Relation| {
-            Some(format!("{} ({})", index.index()?.constraint?.keyword(), index.column_list()))
+            let key = index.index()?;
+            Some(format!("{}{} ({})", key.constraint?.keyword(), key.nulls_clause(), index.column_list()))
         };
         Ok(index.and_then(text).into())
     }),
@@ -116,9 +116,7 @@ const DEFINITIONS: &[Entry] = &[
     }),
     ("pg_get_functiondef", "oid -> text", |cx, a| {
         let routine = cx.routine(a[0].integer());
-        Ok(routine
-            .and_then(|routine| Some(format!("CREATE PROCEDURE {} AS {}", routine.name, routine.sql?)))
-            .into())
+        Ok(routine.and_then(|routine| cx.definition(routine)).into())
     }),
     ("obj_description", "oid, text? -> text", |cx, a| {
         Ok(relation(cx, a).and_then(|relation| relation.description.as_deref()).into())
@@ -147,14 +145,6 @@ const SIZES: &[Entry] = &[
     ("pg_database_size", "any -> bigint", |cx, _| {
         let usages = cx.relations().iter().filter_map(|relation| cx.usage(relation));
         Ok((usages.map(total_bytes).sum::<u64>() as i64).into())
-    }),
-    ("pg_size_pretty", "number -> text", |_, a| {
-        let sizes = (0..).zip(["bytes", "kB", "MB", "GB", "TB"]);
-        let mut sizes = sizes.map(|(power, unit)| ((a[0].float() / 1024_f64.powi(power)).round(), unit));
-        let (size, unit) = sizes
-            .find(|(size, unit)| size.abs() < 10_240.0 || *unit == "TB")
-            .expect("the last unit always matches");
-        Ok(format!("{size} {unit}").into())
     }),
 ];
 
@@ -191,7 +181,9 @@ pub(super) fn named(cx: &Arc<CatalogContext>, name: &str) -> Vec<Function> {
     let entries = entries.filter(|(names, ..)| names.split(' ').any(|known| known == name));
     let functions = entries.map(|&(_, signature, code)| {
         let cx = cx.clone();
+        let result = signature.rsplit(' ').next().and_then(SqlType::postgres_named);
         Function::new(name, signature, move |arguments| code(&cx, arguments))
+            .with_return_type(result.expect("a signature ends in a PostgreSQL type"))
     });
     functions.chain(references::lookup(cx, name)).collect()
 }
@@ -260,50 +252,4 @@ fn table_privilege(cx: &CatalogContext, arguments: &[Datum]) -> FunctionResult {
     Ok(privileges
         .map(|privileges| privileges.iter().any(|(_, word)| requests_privilege(arguments, word)))
         .into())
-}
-
-/// Implements `format()`: `%s` inserts a string, `%I` a quoted identifier and `%L` a quoted literal.
-fn format(pattern: &str, values: &[Datum]) -> FunctionResult {
-    let (mut text, mut characters, mut values) = (String::new(), pattern.chars(), values.iter());
-    while let Some(character) = characters.next() {
-        let kind = if character == '%' { characters.next() } else { None };
-        let mut value = || values.next().ok_or_else(|| SqlError::value("too few arguments for format()"));
-        match kind {
-            None | Some('%') => text.push(character),
-            Some('s') => text += value()?.as_str(),
-            Some('I') => text += &quote_name(value()?.as_str()),
-            Some('L') => {
-                text += &Some(value()?)
-                    .filter(|it| !it.is_null())
-                    .map_or("NULL".into(), |it| quote_text(it.as_str()))
-            }
-            Some(other) => {
-                return Err(SqlError::value(format!(
-                    "unrecognized format() specifier %{other}; expected %s, %I, %L or %%"
-                )));
-            }
-        }
-        if text.len() > VALUE_BYTES_MAX as usize {
-            return Err(SqlError::value("result of format() is too long"));
-        }
-    }
-    Ok(text.into())
-}
-
-fn json_object(arguments: &[Datum]) -> FunctionResult {
-    let limit = VALUE_BYTES_MAX as usize;
-    if arguments.iter().map(Datum::bytes).sum::<usize>() > limit {
-        return Err(SqlError::value(format!("the arguments of json_build_object exceed {limit} bytes")));
-    }
-    let members = arguments.chunks_exact(2).map(|pair| {
-        let value = match &pair[1] {
-            Datum::Null => serde_json::Value::Null,
-            Datum::Boolean(truth) => (*truth).into(),
-            Datum::Integer(number) => (*number).into(),
-            number @ (Datum::Float(_) | Datum::Decimal(_)) => number.float().into(),
-            other => other.to_string().into(),
-        };
-        (pair[0].to_string(), value)
-    });
-    Ok(serde_json::Value::Object(members.collect()).to_string().into())
 }

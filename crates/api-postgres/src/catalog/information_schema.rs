@@ -71,6 +71,30 @@ pub(super) const TABLES: &[Table] = &[
                 [constraint_names(cx, relation, index), row! { constraint_type: constraint.keyword() }]
                     .concat()
             });
+            let checks = cx.checks().map(|check| {
+                row! {
+                    constraint_catalog: cx.database(),
+                    constraint_name: check.definition.name.to_lowercase(),
+                    table_catalog: cx.database(),
+                    table_name: check.relation.name.as_str(),
+                    constraint_type: "CHECK",
+                }
+            });
+            rows.chain(checks).collect()
+        },
+    ),
+    table(
+        "check_constraints",
+        0,
+        "constraint_catalog, constraint_schema=public, constraint_name, check_clause",
+        |cx| {
+            let rows = cx.checks().map(|check| {
+                row! {
+                    constraint_catalog: cx.database(),
+                    constraint_name: check.definition.name.to_lowercase(),
+                    check_clause: format!("(({}))", check.definition.sql),
+                }
+            });
             rows.collect()
         },
     ),
@@ -127,8 +151,17 @@ fn rows_per_table(cx: &CatalogContext, rows: impl Fn(&Relation) -> Vec<Row>) -> 
 fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Attribute)) -> Row {
     let (known, is_array) = types::find(attribute.type_oid).expect("every column type is listed in TYPES");
     let sql_type = types::sql_type_of(attribute.type_oid);
+    let size = Some(attribute.modifier - 4).filter(|size| *size > 0);
+    let time_precision = match sql_type {
+        SqlType::Date => Some(0),
+        SqlType::Time | SqlType::LocalTimestamp | SqlType::Timestamp | SqlType::Interval => {
+            Some(if attribute.modifier < 0 { 6 } else { attribute.modifier })
+        }
+        _ => None,
+    };
     let (precision, radix, scale) = match sql_type {
-        SqlType::Decimal => (Some(38), Some(10), Some(12)),
+        SqlType::Decimal => (size.map(|size| size >> 16), Some(10), size.map(|size| size & 0xffff)),
+        SqlType::Real => (Some(24), Some(2), None),
         SqlType::Float => (Some(53), Some(2), None),
         _ if sql_type.is_integer() => (Some(i64::from(known.bytes) * 8), Some(2), Some(0)),
         _ => (None, None, None),
@@ -139,11 +172,11 @@ fn column(cx: &CatalogContext, table: &Relation, (number, attribute): (i64, &Att
         column_default: attribute.default.as_deref(),
         is_nullable: yes_or_no(attribute.is_nullable),
         data_type: if is_array { "ARRAY" } else { known.long_name },
-        character_maximum_length: Some(attribute.modifier - 4).filter(|length| sql_type == SqlType::Text && *length > 0),
+        character_maximum_length: size.filter(|_| sql_type.is_string()),
         numeric_precision: precision,
         numeric_precision_radix: radix,
         numeric_scale: scale,
-        datetime_precision: (sql_type == SqlType::Timestamp).then_some(6),
+        datetime_precision: time_precision,
         udt_catalog: cx.database(),
         udt_name: format!("{}{}", if is_array { "_" } else { "" }, known.name),
         is_updatable: yes_or_no(matches!(table.kind, Kind::Table)),

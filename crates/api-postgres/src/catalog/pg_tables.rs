@@ -15,6 +15,7 @@ const BTREE: i64 = 403;
 const DEFAULT_COLLATION: i64 = 100;
 const INTERNAL: i64 = 12;
 const SQL: i64 = 14;
+const PLPGSQL: i64 = 15;
 
 pub(super) const TABLES: &[Table] = &[
     table("pg_namespace", 2615, "oid oid, nspname, nspowner oid=6171, nspacl text[]", |_| {
@@ -127,6 +128,7 @@ pub(super) const TABLES: &[Table] = &[
             vec![
                 row! { oid: INTERNAL, lanname: "internal" },
                 row! { oid: SQL, lanname: "sql", lanpltrusted: true },
+                row! { oid: PLPGSQL, lanname: "plpgsql", lanpltrusted: true },
             ]
         },
     ),
@@ -157,6 +159,7 @@ fn class(cx: &CatalogContext, relation: &Relation) -> Row {
         relhasindex: cx.has_index(relation),
         relkind: kind,
         relnatts: relation.attributes.len() as i64,
+        relchecks: cx.checks_of(relation).count() as i64,
         relacl: acl,
     }
 }
@@ -203,6 +206,7 @@ fn indexes(cx: &CatalogContext) -> Vec<Row> {
             indnatts: count,
             indnkeyatts: count,
             indisunique: index.is_unique,
+            indnullsnotdistinct: index.nulls_not_distinct,
             indisprimary: index.constraint == Some(Constraint::PrimaryKey),
             indkey: array(index.keys.iter().copied()),
             indcollation: zeros.clone(),
@@ -224,7 +228,18 @@ fn constraints(cx: &CatalogContext) -> Vec<Row> {
             conkey: array(index.keys.iter().copied()),
         }
     });
-    rows.collect()
+    let checks = cx.checks().map(|check| {
+        row! {
+            oid: check.oid,
+            conname: check.definition.name.to_lowercase(),
+            contype: "c",
+            conrelid: check.relation.oid,
+            connoinherit: false,
+            conkey: array(check.definition.columns(check.table).into_iter().map(|at| at as i64 + 1)),
+            conbin: format!("({})", check.definition.sql),
+        }
+    });
+    rows.chain(checks).collect()
 }
 
 fn pg_type(known: &PgType, is_array: bool) -> Row {
@@ -255,7 +270,11 @@ fn procedures(cx: &CatalogContext) -> Vec<Row> {
             oid: routine.oid,
             proname: routine.name.as_str(),
             pronamespace: PUBLIC.oid,
-            prolang: if routine.sql.is_some() { SQL } else { INTERNAL },
+            prolang: match (&routine.signature, &routine.sql) {
+                (Some(_), _) => PLPGSQL,
+                (None, Some(_)) => SQL,
+                (None, None) => INTERNAL,
+            },
             pronargs: routine.parameters.len() as i64,
             proargtypes: array(routine.parameters.iter().map(|(_, oid)| i64::from(*oid))),
             proargnames: array(routine.parameters.iter().map(|(name, _)| name.as_str())),

@@ -56,9 +56,9 @@ pub(super) fn type_function_oids(type_oid: u32) -> [i64; 4] {
 fn type_functions() -> impl Iterator<Item = (i64, String)> {
     let types = types::TYPES.iter().map(|known| (known.oid, known.name)).chain([(0, "array")]);
     types.flat_map(|(oid, name)| {
-        let has_underscore =
-            ["array", "record", "json", "date", "timestamp", "timestamptz", "interval", "numeric"]
-                .contains(&name);
+        let has_underscore = ["array", "record", "json", "date", "time", "interval", "numeric", "uuid"]
+            .iter()
+            .any(|prefix| name.starts_with(prefix));
         let names = TYPE_FUNCTIONS
             .map(|function| format!("{name}{}{function}", if has_underscore { "_" } else { "" }));
         type_function_oids(oid).into_iter().zip(names)
@@ -67,7 +67,7 @@ fn type_functions() -> impl Iterator<Item = (i64, String)> {
 
 fn type_oid(name: &str) -> Option<i64> {
     let known = types::TYPES.iter().find(|known| known.name == name || known.long_name == name);
-    known.map(|known| known.oid).or_else(|| SqlType::named(name).map(types::oid_of)).map(i64::from)
+    known.map(|known| known.oid).or_else(|| SqlType::postgres_named(name).map(types::oid_of)).map(i64::from)
 }
 
 /// Splits a qualified SQL name at its dots. A multi-word type name remains one part.

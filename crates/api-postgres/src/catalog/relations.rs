@@ -4,30 +4,27 @@ use super::{CatalogContext, NAMESPACES, Namespace, PG_CATALOG, PUBLIC, TOLLGATE}
 use crate::types;
 use tollgate_registry::privileges::Permission;
 use tollgate_schema::{
-    catalog::{Catalog, ColumnDef, QueryView, TableDef, TableId, TableKind},
+    catalog::{Catalog, CheckDef, ColumnDef, QueryView, TableDef, TableId, TableKind},
     ddl,
+    refinement::{DeclaredType, Refinement},
     value::Value,
 };
 use tollgate_services::{sql::readable_views, status::storage::TableStatus};
-use tollgate_sql::{Column, Datum, PlanBudget, PlanContext, describe_view, system_view::ViewDefinition};
+use tollgate_sql::{
+    Column, Conventions, Datum, PlanBudget, PlanContext, describe_view, postgres, system_view::ViewDefinition,
+};
 
 /// Size of the OID range reserved for a table and its indexes, constraints and column defaults. The range is
 /// derived from the table ID, so OIDs are stable.
 const OIDS_PER_TABLE: i64 = 1 << 14;
 pub(super) const CONSTRAINT_OFFSET: i64 = 1 << 12;
 pub(super) const DEFAULT_OFFSET: i64 = 1 << 13;
+const CHECK_OFFSET: i64 = 3 << 12;
 const QUERY_VIEW_OIDS: i64 = 5 << 28;
 /// First OID for computed tables that have no well-known OID.
 const COMPUTED_OIDS: i64 = 12_000;
 
-/// PostgreSQL's reserved words, which must be quoted when used as identifiers.
-pub(super) const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric both case cast check collate column constraint \
-     create current_catalog current_date current_role current_time current_timestamp current_user default \
-     deferrable desc distinct do else end except false fetch for foreign from full grant group having ilike \
-     in initially inner intersect into is join lateral leading left like limit localtime localtimestamp \
-     natural not null offset on only or order outer placing primary references returning right select \
-     session_user some symmetric table then to trailing true union unique user using variadic when where \
-     window with";
+pub(super) use tollgate_sql::postgres::text::quote_ident as quote_name;
 
 pub(super) struct Relation {
     pub(super) oid: i64,
@@ -54,6 +51,8 @@ pub(super) struct Index {
     /// One-based positions of the key columns in the table.
     pub(super) keys: Vec<i64>,
     pub(super) is_unique: bool,
+    /// Whether the index is unique and would treat two NULLs as duplicates.
+    pub(super) nulls_not_distinct: bool,
     pub(super) constraint: Option<Constraint>,
 }
 
@@ -73,13 +72,6 @@ pub(super) struct Attribute {
     pub(super) description: Option<&'static str>,
 }
 
-pub(super) fn quote_name(name: &str) -> String {
-    let is_plain = name.starts_with(|letter: char| !letter.is_ascii_digit())
-        && name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_')
-        && !KEYWORDS.split(' ').any(|word| word == name);
-    if is_plain { name.to_string() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
-}
-
 pub(super) fn quote_text(text: &str) -> String {
     format!("'{}'", text.replace('\'', "''"))
 }
@@ -90,26 +82,52 @@ impl Constraint {
     }
 }
 
+impl Index {
+    pub(super) fn nulls_clause(&self) -> &'static str {
+        if self.nulls_not_distinct { " NULLS NOT DISTINCT" } else { "" }
+    }
+}
+
+/// A CHECK constraint and its table.
+pub(super) struct Check<'a> {
+    pub(super) oid: i64,
+    pub(super) relation: &'a Relation,
+    pub(super) table: &'a TableDef,
+    pub(super) definition: &'a CheckDef,
+}
+
 impl Attribute {
-    fn stored(column: &ColumnDef) -> Attribute {
-        let (type_oid, modifier) = types::of_column(column.column_type);
+    fn stored(column: &ColumnDef, declared: DeclaredType) -> Attribute {
+        let (type_oid, modifier) = types::of_column(declared);
         let default = match &column.default {
+            _ if column.default_now && column.refinement == Some(Refinement::Date) => {
+                Some("CURRENT_DATE".to_string())
+            }
             _ if column.default_now => Some("now()".to_string()),
             Value::Null => None,
             Value::Varbinary(_) => Some(format!("'\\x{}'", column.default)),
+            Value::Timestamp(_) | Value::Decimal(_) | Value::Float(_) if column.refinement.is_some() => {
+                let datum = Datum::from(&column.default);
+                let text = postgres::output(&datum, declared.into(), &postgres::UTC);
+                Some(if text.parse().is_ok_and(f64::is_finite) {
+                    text.into_owned()
+                } else {
+                    quote_text(&text)
+                })
+            }
             Value::Varchar(_) | Value::Timestamp(_) => Some(quote_text(&column.default.to_string())),
             other => Some(other.to_text(column.column_type)),
         };
         let description =
             column.personal.then_some("Personal data: masked for roles without the PERSONAL permission.");
-        let (name, is_nullable) = (column.name.to_lowercase(), column.nullable);
+        let (name, is_nullable) = (column.postgres_name(), column.nullable);
         Attribute { name, type_oid, modifier, is_nullable, default, description }
     }
 
     fn computed(column: Column) -> Attribute {
         let (type_oid, modifier) =
             column.declared.map_or((types::oid_of(column.sql_type), -1), types::of_column);
-        let name = column.name.to_lowercase();
+        let name = column.name;
         Attribute { name, type_oid, modifier, is_nullable: true, default: None, description: None }
     }
 }
@@ -142,7 +160,11 @@ impl Relation {
         let (unique, schema) =
             (if index.is_unique { "UNIQUE " } else { "" }, if is_short { "" } else { "public." });
         let (name, table) = (quote_name(&self.name), quote_name(&index.table_name));
-        Some(format!("CREATE {unique}INDEX {name} ON {schema}{table} USING btree ({})", self.column_list()))
+        Some(format!(
+            "CREATE {unique}INDEX {name} ON {schema}{table} USING btree ({}){}",
+            self.column_list(),
+            index.nulls_clause()
+        ))
     }
 }
 
@@ -165,16 +187,22 @@ fn description(table: &TableDef) -> String {
 /// Returns the relation for a table, followed by the relations for its indexes.
 fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
     let table = catalog.table(id);
-    let (oid, name) = ((i64::from(id) + 1) * OIDS_PER_TABLE, table.name.to_lowercase());
-    let attributes: Vec<Attribute> = table.visible().iter().map(Attribute::stored).collect();
+    let (oid, name) = ((i64::from(id) + 1) * OIDS_PER_TABLE, table.postgres_name());
+    let attribute = |(at, column)| Attribute::stored(column, catalog.postgres_type(table, at));
+    let attributes: Vec<Attribute> = table.visible().iter().enumerate().map(attribute).collect();
     let primary = table.primary_key.iter().map(|key| (key, Constraint::PrimaryKey));
     let keys = primary.chain(table.uniques.iter().map(|key| (key, Constraint::Unique)));
-    let keys = keys.map(|(key, constraint)| (&key.name, &key.columns, true, Some(constraint)));
-    let others = table.indexes.iter().map(|index| (&index.name, &index.columns, index.unique, None));
+    let keys =
+        keys.map(|(key, constraint)| (&key.name, &key.columns, true, key.nulls_distinct, Some(constraint)));
+    let others = table
+        .indexes
+        .iter()
+        .map(|index| (&index.name, &index.columns, index.unique, index.nulls_distinct, None));
     let indexes = keys.filter(|_| !table.is_view()).chain(others);
     let indexes = indexes.filter(|(_, columns, ..)| columns.iter().all(|column| *column < attributes.len()));
-    let indexes =
-        (oid + 1..).zip(indexes).map(|(index_oid, (index_name, columns, is_unique, constraint))| {
+    let indexes = (oid + 1..).zip(indexes).map(
+        |(index_oid, (index_name, columns, is_unique, nulls_distinct, constraint))| {
+            let is_nullable = columns.iter().any(|column| attributes[*column].is_nullable);
             let keys = columns.iter().map(|column| *column as i64 + 1).collect();
             let part = |column: &usize| Attribute {
                 default: None,
@@ -190,13 +218,15 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
                     table_name: name.clone(),
                     keys,
                     is_unique,
+                    nulls_not_distinct: is_unique && is_nullable && !nulls_distinct,
                     constraint,
                 }),
                 attributes: columns.iter().map(part).collect(),
                 table: None,
                 description: None,
             }
-        });
+        },
+    );
     let mut relations: Vec<Relation> = indexes.collect();
     let query =
         || ddl::table_text(catalog, table).split_once(" AS ").map(|(_, query)| query.trim().to_string());
@@ -209,7 +239,8 @@ fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
 
 /// Returns the relation for a non-materialized view. It has no table ID, so its OID is a hash of its name.
 fn query_view(catalog: &Catalog, view: &QueryView) -> Option<Relation> {
-    let columns = describe_view(view, &PlanContext::new(catalog), &PlanBudget::default()).ok()?;
+    let context = PlanContext { conventions: Conventions::PostgreSql, ..PlanContext::new(catalog) };
+    let columns = describe_view(view, &context, &PlanBudget::default()).ok()?;
     Some(Relation {
         oid: QUERY_VIEW_OIDS + i64::from(crc32c::crc32c(view.name.as_bytes()) >> 4),
         name: view.name.to_lowercase(),
@@ -294,6 +325,22 @@ impl CatalogContext {
 
     pub(super) fn constraints(&self) -> impl Iterator<Item = (&Relation, &Index, Constraint)> {
         self.indexes().filter_map(|(relation, index)| Some((relation, index, index.constraint?)))
+    }
+
+    pub(super) fn checks_of<'a>(&'a self, relation: &'a Relation) -> impl Iterator<Item = Check<'a>> {
+        relation.table.into_iter().flat_map(move |id| {
+            let table = self.registry.catalog().table(id);
+            let checks = (relation.oid + CHECK_OFFSET..).zip(&table.checks);
+            checks.map(move |(oid, definition)| Check { oid, relation, table, definition })
+        })
+    }
+
+    pub(super) fn checks(&self) -> impl Iterator<Item = Check<'_>> {
+        self.relations().iter().flat_map(|relation| self.checks_of(relation))
+    }
+
+    pub(super) fn check(&self, oid: i64) -> Option<Check<'_>> {
+        self.checks_of(self.relation(oid - oid % OIDS_PER_TABLE)?).find(|check| check.oid == oid)
     }
 
     pub(super) fn has_index(&self, table: &Relation) -> bool {

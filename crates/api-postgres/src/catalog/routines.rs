@@ -3,7 +3,9 @@
 
 use super::{CatalogContext, OWNER, OWNER_OID, relations::quote_name};
 use crate::types;
+use std::sync::Arc;
 use tollgate_node::security::accounts::Accounts;
+use tollgate_procedures::plpgsql::{Signature, SqlParameter};
 use tollgate_registry::{
     privileges::{Grant, Permission},
     registry::RegisteredProcedure,
@@ -19,11 +21,20 @@ pub(super) struct Routine {
     pub(super) parameters: Vec<(String, u32)>,
     /// The SQL body, or `None` for a compiled procedure.
     pub(super) sql: Option<String>,
+    /// The parameters of a PL/pgSQL procedure, including its output.
+    pub(super) signature: Option<Arc<Signature>>,
 }
 
 impl Routine {
     /// Formats the parameters as in PostgreSQL's CREATE PROCEDURE.
     pub(super) fn parameter_list(&self) -> String {
+        if let Some(signature) = &self.signature {
+            let parameter = |it: &SqlParameter| {
+                let mode = format!("{:?}", it.mode).to_ascii_uppercase();
+                format!("{mode} {} {}", quote_name(&it.name), it.sql_type.postgres_name())
+            };
+            return signature.parameters.iter().map(parameter).collect::<Vec<_>>().join(", ");
+        }
         let parameter = |(name, oid): &(String, u32)| {
             format!("IN {} {}", quote_name(name), types::format(*oid, -1).unwrap_or_default())
         };
@@ -66,10 +77,18 @@ impl CatalogContext {
         Some(Routine {
             oid: PROCEDURE_OIDS + i64::from(registered.id),
             name: procedure.name.to_lowercase(),
-            parameters: parameters
-                .map(|it| (it.name.to_lowercase(), types::of_column(it.column_type).0))
-                .collect(),
-            sql: declaration.and_then(|declaration| declaration.sql.clone()),
+            parameters: match &procedure.signature {
+                Some(signature) => {
+                    signature.inputs().map(|it| (it.name.clone(), types::oid_of(it.sql_type))).collect()
+                }
+                None => parameters
+                    .map(|it| (it.name.to_lowercase(), types::of_column(it.column_type).0))
+                    .collect(),
+            },
+            signature: procedure.signature.clone(),
+            sql: declaration
+                .and_then(|it| it.plpgsql.as_ref().map(|it| &it.body.text).or(it.sql.as_ref()))
+                .cloned(),
         })
     }
 
@@ -81,6 +100,17 @@ impl CatalogContext {
         self.as_routine(
             self.registry.procedures().get(usize::try_from(oid.checked_sub(PROCEDURE_OIDS)?).ok()?)?,
         )
+    }
+
+    /// Returns the CREATE PROCEDURE statement of a routine that has a body.
+    pub(super) fn definition(&self, routine: Routine) -> Option<String> {
+        if routine.signature.is_none() {
+            return Some(format!("CREATE PROCEDURE {} AS {}", routine.name, routine.sql?));
+        }
+        let catalog = self.registry.catalog();
+        let declaration = catalog.procedures.iter().find(|it| it.name.eq_ignore_ascii_case(&routine.name))?;
+        let text = tollgate_schema::ddl::render::procedure_text(catalog, declaration);
+        Some(text.trim_end_matches(";\n").replacen("CREATE", "CREATE OR REPLACE", 1) + "\n")
     }
 
     pub(super) fn user_oid(&self) -> i64 {

@@ -5,7 +5,7 @@ use super::{PortalState, STOPPING, Session};
 use crate::{
     catalog::{PgCatalog, Viewer},
     command::Sql,
-    error::{Code, Error, Result, code},
+    error::{Error, Result, code},
 };
 use std::{pin::pin, sync::Arc};
 use tollgate_engine::failure::FailureKind;
@@ -15,7 +15,7 @@ use tollgate_node::{
 };
 use tollgate_schema::ddl::Position;
 use tollgate_services::sql::{self, Description, Reason, Request, StatementError, StatementResult};
-use tollgate_sql::{Constraint, Conventions, Datum, ErrorKind, SqlType};
+use tollgate_sql::{Conventions, Datum, SqlType};
 use tollgate_sys::clock;
 
 /// A statement's parameter values and the types that the client expects them to have.
@@ -23,6 +23,10 @@ use tollgate_sys::clock;
 pub(super) struct Arguments {
     pub(super) values: Vec<Datum>,
     pub(super) types: Vec<SqlType>,
+    /// If set, runs instead of the statement.
+    pub(super) batch: Option<Arc<sql::Batch>>,
+    /// Whether to reject a procedure that writes.
+    pub(super) is_read_only: bool,
 }
 
 #[derive(Clone, Copy, serde::Serialize, serde::Deserialize)]
@@ -80,13 +84,37 @@ impl Session {
 
     pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
         Ok(self
-            .run_on_leader(Mode::Describe, sql, Arguments { values: Vec::new(), types })
+            .run_on_leader(Mode::Describe, sql, Arguments { types, ..Arguments::default() })
             .await?
             .description)
     }
 
     pub(super) async fn run_sql(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         Ok(self.run_on_leader(Mode::Run, sql, arguments).await?.results)
+    }
+
+    /// Runs a CALL if its procedure is read-only. Otherwise, runs nothing and returns `None`.
+    pub(super) async fn call_read_only(
+        &mut self,
+        sql: &Sql,
+        arguments: Arguments,
+    ) -> Result<Option<Vec<StatementResult>>> {
+        self.transaction.check_usable()?;
+        match self.run_sql(sql, Arguments { is_read_only: true, ..arguments }).await {
+            // A procedure can raise the same SQLSTATE.
+            Err(error)
+                if error.code == code::READ_ONLY_TRANSACTION && error.message.ends_with(sql::CALL_WRITES) =>
+            {
+                Ok(None)
+            }
+            outcome => outcome.map(Some),
+        }
+    }
+
+    pub(super) async fn run_batch(&mut self, batch: Arc<sql::Batch>) -> Result<Vec<StatementResult>> {
+        let arguments = Arguments { batch: Some(batch), ..Arguments::default() };
+        let results = self.run_sql(&Sql { text: String::new(), offset: 0 }, arguments).await;
+        results.map_err(|error| Error { position: None, ..error })
     }
 
     async fn run_on_leader(&mut self, mode: Mode, sql: &Sql, arguments: Arguments) -> Result<Output> {
@@ -122,7 +150,7 @@ impl Session {
         Ok(output)
     }
 
-    fn request(&self, sql: &Sql, Arguments { values, types }: Arguments) -> Request {
+    fn request(&self, sql: &Sql, Arguments { values, types, batch, is_read_only }: Arguments) -> Request {
         let viewer = Viewer {
             caller: self.caller.clone(),
             database: self.database.clone(),
@@ -130,13 +158,15 @@ impl Session {
             process: self.registration.key.process,
         };
         let catalog = Arc::new(PgCatalog::new(self.context.clone(), self.sessions.clone(), viewer));
-        let timeout = self.settings.time("statement_timeout");
         Request {
             values,
             types,
+            batch,
+            is_read_only,
             conventions: Conventions::PostgreSql,
+            time_zone: self.settings.time_zone(),
             extension: Some(catalog),
-            timeout: Some(timeout).filter(|timeout| !timeout.is_zero()),
+            timeout: self.settings.statement_timeout(),
             may_be_stale: self.settings.get("tollgate.may_be_stale") == "on",
             // The query memory limit bounds the result size.
             rows_max: usize::MAX,
@@ -145,7 +175,7 @@ impl Session {
     }
 
     async fn describe_locally(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {
-        let request = self.request(sql, Arguments { values: Vec::new(), types });
+        let request = self.request(sql, Arguments { types, ..Arguments::default() });
         let described = sql::describe(&self.context.sql, &self.caller, request).await;
         described.map_err(|failure| to_client_error(&failure, sql))
     }
@@ -163,6 +193,7 @@ impl Session {
                 () = disconnect.wait() => {}
             }
         };
+        let notices = request.notices.clone();
         let mut running = pin!(sql::run(&self.context.sql, &self.caller, request));
         // Wait for the outcome even after canceling, because it may be too late to stop a write.
         let outcome = tokio::select! {
@@ -172,11 +203,19 @@ impl Session {
                 running.await
             }
         };
+        for notice in notices.lock().drain(..) {
+            self.link.replies.notice(&notice.severity.clone(), &notice.into());
+        }
         outcome.map_err(|failure| to_client_error(&failure, sql))
     }
 }
 
 fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
+    if let Reason::Call(CallError::Failed(failure)) = &failure.reason
+        && let Some(exception) = &failure.exception
+    {
+        return exception.error.clone().into();
+    }
     let Reason::Statement(error) = &failure.reason else {
         return Error::new(sqlstate(&failure.reason), failure.to_string());
     };
@@ -190,27 +229,11 @@ fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
     }
 }
 
-fn sqlstate(reason: &Reason) -> Code {
+fn sqlstate(reason: &Reason) -> &str {
     match reason {
-        Reason::Statement(error) => match error.kind {
-            ErrorKind::Syntax => code::SYNTAX,
-            ErrorKind::UnknownTable => code::UNKNOWN_TABLE,
-            ErrorKind::UnknownColumn => code::UNKNOWN_COLUMN,
-            ErrorKind::UnknownFunction => code::UNKNOWN_FUNCTION,
-            ErrorKind::Type => code::TYPE_MISMATCH,
-            ErrorKind::Unsupported => code::NOT_SUPPORTED,
-            ErrorKind::Value => code::DATA_EXCEPTION,
-            ErrorKind::DivisionByZero => code::DIVISION_BY_ZERO,
-            ErrorKind::Constraint(Constraint::Unique) => code::UNIQUE_VIOLATION,
-            ErrorKind::Constraint(Constraint::NotNull) => code::NOT_NULL_VIOLATION,
-            ErrorKind::Constraint(Constraint::Other) => code::CONSTRAINT_VIOLATION,
-            ErrorKind::Limit => code::LIMIT_EXCEEDED,
-            ErrorKind::Busy => code::INSUFFICIENT_RESOURCES,
-            ErrorKind::Cancellation => code::QUERY_CANCELED,
-            ErrorKind::Conflict => code::SERIALIZATION_FAILURE,
-        },
+        Reason::Statement(error) => error.sqlstate(),
         Reason::Denial(_) => code::INSUFFICIENT_PRIVILEGE,
-        Reason::Schema(_) => code::INVALID_DEFINITION,
+        Reason::Schema(message) => crate::error::ddl_code(message),
         Reason::Call(CallError::Failed(failure)) => match failure.kind {
             FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
             FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,

@@ -1,17 +1,20 @@
 //! An authenticated session: the message loop, prepared statements and portals.
 //!
 //! `statement` executes commands, `engine` calls the SQL engine, `remote` forwards statements to the leader
-//! and `rows` sends results.
+//! and `rows` sends results. `batch` and `copy_in` collect the writes of a transaction.
 
+mod batch;
 mod codec;
+mod copy_in;
 mod engine;
+mod entries;
 mod remote;
 mod rows;
 mod statement;
 
 use crate::{
     PostgresContext,
-    command::{self, Command},
+    command::{self, Command, Control},
     error::{Error, Result, code},
     link::Link,
     login,
@@ -29,7 +32,7 @@ use std::{io, pin::pin, sync::Arc};
 use tollgate_config::limits;
 use tollgate_node::{ports::port::ConnectionSlot, security::Caller};
 use tollgate_registry::privileges::Permission;
-use tollgate_services::sql::Description;
+use tollgate_services::sql::{BatchMode, Description};
 use tollgate_sql::{Column, Datum, SqlType};
 use tollgate_sys::{clock, memory_pool::Reservation, offload};
 
@@ -58,8 +61,10 @@ pub(crate) struct Session {
     portals: FxHashMap<String, Portal>,
     /// Set after an error in the extended query protocol. Messages are then skipped until Sync.
     is_skipping: bool,
-    /// Number of writes committed since the last Sync. PostgreSQL would roll these back on an error.
-    batch_writes: usize,
+    batch: Option<Box<batch::PendingBatch>>,
+    copy_in: Option<Box<copy_in::CopyIn>>,
+    /// Whether the current implicit transaction has committed a write. PostgreSQL could still roll it back.
+    has_committed: bool,
     /// Memory reserved for the current message.
     message_memory: Reservation,
     /// Memory reserved for prepared statements and portal parameters.
@@ -75,7 +80,7 @@ struct Statement {
     parameter_types: Vec<u32>,
     /// Engine types of the parameters that the statement references.
     sql_types: Vec<SqlType>,
-    /// Result columns as described to the client, if the statement is a query.
+    /// Result columns as described to the client, if the statement returns rows.
     columns: Option<Vec<Column>>,
 }
 
@@ -93,6 +98,8 @@ enum PortalState {
         statement: Arc<Statement>,
         values: Vec<Datum>,
     },
+    /// The statement is waiting at this position in the batch.
+    Recorded(usize),
     Open(Cursor),
     /// The rows were discarded because the user lost permissions after the query ran.
     Revoked,
@@ -175,7 +182,9 @@ impl Session {
             statements: FxHashMap::default(),
             portals: FxHashMap::default(),
             is_skipping: false,
-            batch_writes: 0,
+            batch: None,
+            copy_in: None,
+            has_committed: false,
         }
     }
 
@@ -196,6 +205,8 @@ impl Session {
         let mut stop = pin!(stop);
         while let Some((kind, body)) = self.next_message(is_relayed, &mut stop).await? {
             let _in_flight = self.slot.begin_request();
+            let ends_request =
+                self.copy_in.as_ref().map_or(matches!(kind, b'Q' | b'S'), |copy| copy.is_simple);
             let outcome = match Message::read(kind, &body) {
                 Ok(Message::Terminate) => break,
                 Err(error) if error.is_fatal => return Err(self.link.reject(error).await),
@@ -207,18 +218,19 @@ impl Session {
                 Ok(()) => {}
                 Err(Failure::Connection(error)) => return Err(error),
                 Err(Failure::Statement(error)) if error.is_fatal => {
-                    let error = self.note_committed_writes(error);
+                    let error = self.abort(error);
                     self.link.drain_and_close(error).await;
                     break;
                 }
                 Err(Failure::Statement(error)) => {
-                    self.link.replies.error(&self.note_committed_writes(error));
+                    let error = self.abort(error);
+                    self.link.replies.error(&error);
                     self.transaction.fail();
                     self.is_skipping = true;
                     self.link.flush().await?;
                 }
             }
-            if matches!(kind, b'Q' | b'S') {
+            if ends_request && self.copy_in.is_none() {
                 self.ready().await?;
             }
             self.link.flush_if_full().await?;
@@ -244,24 +256,31 @@ impl Session {
                 received => return received,
             },
         };
-        let error = self.note_committed_writes(Error::new(code::SHUTDOWN, reason));
+        let error = self.abort(Error::new(code::SHUTDOWN, reason));
         self.link.drain_and_close(error).await;
         Ok(None)
     }
 
-    /// Adds the number of committed writes to `error`, because clients assume that a failed batch is rolled
-    /// back.
-    fn note_committed_writes(&self, mut error: Error) -> Error {
-        if self.batch_writes > 0 {
-            let count = self.batch_writes;
-            error.message +=
-                &format!("; NOT ROLLED BACK: {count} earlier write(s) in this batch were committed");
+    /// Discards the pending batch or COPY, and states in `error` which writes remain.
+    fn abort(&mut self, mut error: Error) -> Error {
+        if let Some(copy) = self.copy_in.take() {
+            return copy.explain(error);
         }
-        error
+        if self.has_committed {
+            error.message += "; NOT ROLLED BACK: the preceding writes were committed";
+        }
+        self.abort_batch(error)
     }
 
     async fn handle_message(&mut self, message: Message<'_>) -> Outcome {
         self.check_caller()?;
+        if let Some(copy) = self.copy_in.take() {
+            return Ok(self.continue_copy(copy, message).await?);
+        }
+        if matches!(message, Message::Parse { .. } | Message::Close(_)) {
+            self.save_statements();
+        }
+        let start = self.link.replies.0.len();
         match message {
             Message::Query(text) => self.query(text).await?,
             Message::Parse { name, text, types } => self.parse(name, text, types).await?,
@@ -275,15 +294,16 @@ impl Session {
                 }
                 self.link.replies.signal(Signal::CloseComplete);
             }
-            Message::Flush => self.link.flush().await?,
-            Message::Sync | Message::Terminate | Message::CopyData => {}
+            Message::Flush => self.request_flush().await?,
+            Message::Sync => self.answer_outside_block(BatchMode::Commit).await?,
+            Message::Terminate | Message::CopyData(_) | Message::CopyDone | Message::CopyFail(_) => {}
         }
-        Ok(())
+        self.hold_replies(start).await
     }
 
     /// Ends the implicit transaction, if any, and sends `ReadyForQuery`.
     async fn ready(&mut self) -> io::Result<()> {
-        (self.is_skipping, self.batch_writes) = (false, 0);
+        (self.is_skipping, self.has_committed) = (false, false);
         if !self.transaction.is_open() {
             self.portals.retain(|_, portal| portal.is_held);
             self.settings.end_transaction();
@@ -359,6 +379,8 @@ impl Session {
         | Command::Declare { query: sql, .. } = &command
         {
             self.transaction.check_usable()?;
+            // Pending DDL has not run, so the statement could be described wrongly.
+            self.is_batched(&command)?;
             let given = parameter_types.iter().map(|oid| types::sql_type_of(*oid)).collect();
             description = self.describe_sql(sql, given).await.map_err(|error| error.offset_by(offset))?;
         }
@@ -369,7 +391,7 @@ impl Session {
                 *oid = types::oid_of(*found);
             }
         }
-        let columns = columns.filter(|_| matches!(command, Command::Query(_)));
+        let columns = columns.filter(|_| matches!(command, Command::Query(_) | Command::Change { .. }));
         let column_bytes: usize =
             columns.iter().flatten().map(|column| size_of::<Column>() + column.name.len()).sum();
         let bytes =
@@ -400,19 +422,24 @@ impl Session {
         if let Some(columns) = &statement.columns {
             bind.result_formats.check(columns.len(), "columns")?;
         }
-        let mut values = Vec::new();
+        let (mut values, mut value_bytes, zone) = (Vec::new(), 0, self.settings.time_zone());
         for (position, (bytes, oid)) in bind.values.iter().zip(&statement.parameter_types).enumerate() {
             if types::sql_type_of(*oid).element().is_some() {
                 // An array element takes at least two bytes, and the decoded array grows by doubling.
                 self.message_memory.try_grow(bytes.map_or(0, <[u8]>::len) * size_of::<Datum>())?;
             }
-            let datum =
-                bytes.map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position)));
+            let datum = bytes
+                .map_or(Ok(Datum::Null), |bytes| value::read(bytes, *oid, bind.formats.of(position), &zone));
             let named = |error: Error| Error { message: format!("${}: {error}", position + 1), ..error };
             values.push(datum.map_err(named)?);
+            value_bytes += values[position].bytes();
+            // A value such as `1e999` is far larger than its text, so stop once the portal cannot be
+            // reserved.
+            if value_bytes > limits::POSTGRES_SESSION_BYTES_MAX {
+                break;
+            }
         }
-        let bytes =
-            statement.bytes + bind.result_formats.0.len() + values.iter().map(Datum::bytes).sum::<usize>();
+        let bytes = statement.bytes + bind.result_formats.0.len() + value_bytes;
         self.reserve_portal(bind.portal, bytes)?;
         let state = PortalState::Ready { statement, values };
         let portal = Portal { state, formats: bind.result_formats, bytes, is_held: false };
@@ -437,7 +464,7 @@ impl Session {
                 let columns = match &portal.state {
                     PortalState::Ready { statement, .. } => statement_columns(statement),
                     PortalState::Open(cursor) => Some(cursor.columns.clone()),
-                    PortalState::Done | PortalState::Revoked => None,
+                    PortalState::Done | PortalState::Revoked | PortalState::Recorded(_) => None,
                 };
                 (columns, &portal.formats)
             }
@@ -456,17 +483,42 @@ impl Session {
             PortalState::Ready { statement, mut values } => {
                 // A client may declare more parameters than the statement uses.
                 values.truncate(statement.sql_types.len());
-                let arguments = Arguments { values, types: statement.sql_types.clone() };
-                let result = self.run_command(&statement.command, arguments).await;
+                let called = self.call_unbatched(&statement, &values).await?;
+                if called.is_none() && self.is_batched(&statement.command)? {
+                    let (portal, held_replies) = (name.to_string(), Vec::new());
+                    let state = self.record(
+                        batch::Execution { statement, portal, formats, rows_max, held_replies },
+                        &values,
+                    )?;
+                    self.portals.entry(name.to_string()).and_modify(|portal| portal.state = state);
+                    return Ok(());
+                }
+                if let Command::Transaction(control @ (Control::Commit | Control::Rollback)) =
+                    &statement.command
+                {
+                    self.end_batch(control).await?;
+                }
+                self.save_statements();
+                let arguments =
+                    Arguments { values, types: statement.sql_types.clone(), ..Arguments::default() };
+                let result = match called {
+                    Some(mut results) => Ok(self.handle_result(&statement.command, results.pop())),
+                    None => self.run_command(&statement.command, arguments).await,
+                };
                 let Some(cursor) = result.map_err(|failure| failure.offset_by(statement.offset))? else {
                     return Ok(());
                 };
                 statement.columns.as_ref().map_or(Ok(()), |described| cursor.check_columns(described))?;
                 cursor
             }
+            PortalState::Open(_) | PortalState::Recorded(_) if self.is_holding_replies() => {
+                let message =
+                    format!("cannot resume portal \"{name}\" behind a pending write; read its results first");
+                return Err(Error::new(code::NOT_SUPPORTED, message).into());
+            }
             PortalState::Open(cursor) => self.transaction.check_usable().map(|()| cursor)?,
             PortalState::Revoked => return Err(revoked_portal(name).into()),
-            PortalState::Done => {
+            PortalState::Done | PortalState::Recorded(_) => {
                 return Err(Error::new(
                     code::UNKNOWN_CURSOR,
                     format!("portal \"{name}\" has already been run"),
@@ -474,7 +526,8 @@ impl Session {
                 .into());
             }
         };
-        cursor.send(&mut self.link, &mut self.message_memory, &formats, rows_max).await?;
+        let zone = self.settings.time_zone();
+        cursor.send(&mut self.link, &mut self.message_memory, &formats, rows_max, &zone).await?;
         if let Some(portal) = self.portals.get_mut(name) {
             portal.state = PortalState::Open(cursor);
         }

@@ -35,7 +35,7 @@ use tollgate_node::{
     security::Origin,
 };
 use tollgate_schema::codec::Cursor;
-use tollgate_services::sql::{Description, StatementResult};
+use tollgate_services::sql::{Batch, BatchMode, BatchStatement, Description, StatementResult, Trial};
 use tollgate_sql::{Datum, ResultSet};
 use tollgate_sys::{clock, memory_pool::Reservation};
 
@@ -43,17 +43,79 @@ use tollgate_sys::{clock, memory_pool::Reservation};
 const JSON: u8 = b'J';
 /// The message type of a statement's parameters or of one result row.
 const VALUES: u8 = b'V';
+/// The message type of a chunk of a batch's entries.
+const CHUNK: u8 = b'B';
+/// The message type of a `NoticeResponse`, which precedes the [`Reply`] and is relayed to the client.
+const NOTICE: u8 = b'N';
+
+/// The cluster version from which a leader accepts a [`WireBatch`].
+const BATCH_CLUSTER_VERSION: u32 = 6;
 
 #[derive(Serialize, Deserialize)]
 struct Statement {
     request: u64,
     mode: Mode,
     sql: Sql,
+    /// The parameter types, reduced to those that a leader before cluster version 6 knows.
     types: Vec<WireType>,
+    /// The parameter types, or `None` from a follower before cluster version 6.
+    exact_types: Option<Vec<WireType>>,
     key: CancelKey,
     database: String,
     settings: Vec<(String, String)>,
     is_in_transaction: bool,
+    #[serde(default)]
+    is_read_only: bool,
+    batch: Option<WireBatch>,
+}
+
+/// A [`Batch`] without its chunks, which follow the parameters.
+#[derive(Serialize, Deserialize)]
+struct WireBatch {
+    mode: BatchMode,
+    /// The text, parameter types and column types of each statement.
+    statements: Vec<(String, [Vec<WireType>; 2])>,
+    chunks: usize,
+    trial: Option<Trial>,
+}
+
+impl WireBatch {
+    fn new(batch: &Batch) -> WireBatch {
+        let statements = batch.statements.iter().map(|it| {
+            let types = [&it.parameter_types, &it.column_types];
+            (it.text.clone(), types.map(|types| types.iter().copied().map(WireType).collect()))
+        });
+        WireBatch {
+            mode: batch.mode,
+            statements: statements.collect(),
+            chunks: batch.chunks.len(),
+            trial: batch.trial,
+        }
+    }
+
+    /// Reads the chunks to their end, even if they do not fit into this node's request memory.
+    async fn receive(
+        self,
+        link: &mut Link,
+        [memory, buffer]: [&mut Reservation; 2],
+    ) -> io::Result<Result<Arc<Batch>>> {
+        let mut chunks = Ok(Vec::new());
+        for _ in 0..self.chunks {
+            let chunk = receive(link, CHUNK, buffer).await?.into_boxed_slice();
+            chunks = chunks.and_then(|mut chunks| {
+                memory.try_grow(chunk.len())?;
+                chunks.push(chunk.into());
+                Ok(chunks)
+            });
+        }
+        let statements = self.statements.into_iter().map(|(text, types)| {
+            let [parameter_types, column_types] = types.map(|types| types.iter().map(|it| it.0).collect());
+            BatchStatement { text, parameter_types, column_types }
+        });
+        let (mode, trial, decode) = (self.mode, self.trial, super::entries::decode);
+        Ok(chunks
+            .map(|chunks| Arc::new(Batch { mode, statements: statements.collect(), chunks, decode, trial })))
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -70,8 +132,12 @@ enum Reply {
 #[derive(Serialize, Deserialize)]
 enum ResultHeader {
     Rows(WireColumns, usize),
+    /// The rows of a transaction that has committed writes.
+    Returned(WireColumns, usize),
     Change(u64),
     SchemaChange,
+    /// A schema change with warnings.
+    SchemaWarnings(Vec<String>),
 }
 
 /// A session's connection to its mirror.
@@ -86,23 +152,33 @@ impl Session {
         sql: &Sql,
         arguments: &Arguments,
     ) -> Result<Output> {
+        let is_outdated =
+            || cluster.members().iter().any(|(_, it)| it.cluster_version < BATCH_CLUSTER_VERSION);
+        if arguments.batch.is_some() && is_outdated() {
+            let message = "a follower cannot forward batches, RETURNING or COPY during an upgrade; \
+                           connect to the leader";
+            return Err(Error::new(code::NOT_SUPPORTED, message));
+        }
         let mut ticket = Ticket::new(cluster, false);
         let statement = Statement {
             request: ticket.request(),
             mode,
             sql: sql.clone(),
-            types: arguments.types.iter().copied().map(WireType).collect(),
+            types: arguments.types.iter().map(|it| WireType(it.voltdb())).collect(),
+            exact_types: Some(arguments.types.iter().copied().map(WireType).collect()),
             key: self.registration.key,
             database: self.database.clone(),
             settings: self.settings.overrides(),
             is_in_transaction: self.transaction.is_open(),
+            is_read_only: arguments.is_read_only,
+            batch: arguments.batch.as_deref().map(WireBatch::new),
         };
         loop {
             let Remote(mut link, upstream) = self.connect(cluster, &ticket).await?;
             ticket.running_since = Some(clock::now());
             let disconnect = self.link.disconnect();
             let reply = tokio::select! {
-                reply = self.exchange(&mut link, &statement, &arguments.values) => reply.ok(),
+                reply = self.exchange(&mut link, &statement, arguments) => reply.ok(),
                 () = cluster.wait_until_lost(upstream.leader) => None,
                 // Dropping the link cancels the statement on the leader.
                 () = disconnect.wait() => {
@@ -138,16 +214,27 @@ impl Session {
 
     /// Sends a statement to the leader and reads the reply. Returns `None` for [`Reply::ChannelClosed`].
     async fn exchange(
-        &self,
+        &mut self,
         link: &mut Link,
         statement: &Statement,
-        values: &[Datum],
+        arguments: &Arguments,
     ) -> io::Result<Option<Result<Output>>> {
         let mut buffer = self.context.memory_pool.reservation();
         write_json(link, statement)?;
-        link.replies.message(VALUES, |out| codec::write_values(out, values));
+        link.replies.message(VALUES, |out| codec::write_values(out, &arguments.values));
+        for chunk in arguments.batch.iter().flat_map(|batch| &batch.chunks) {
+            link.replies.message(CHUNK, |out| out.extend_from_slice(chunk));
+            link.flush_if_full().await?;
+        }
         link.flush().await?;
-        Ok(Some(match serde_json::from_slice(&receive(link, JSON, &mut buffer).await?)? {
+        let reply = loop {
+            match link.receive(limits::PEER_FRAME_BYTES_MAX, &mut buffer).await? {
+                Some((NOTICE, body)) => self.link.replies.message(NOTICE, |out| out.extend_from_slice(&body)),
+                Some((JSON, body)) => break serde_json::from_slice(&body)?,
+                _ => return Err(io::ErrorKind::UnexpectedEof.into()),
+            }
+        };
+        Ok(Some(match reply {
             Reply::ChannelClosed => return Ok(None),
             Reply::Error(error) => Err(error),
             Reply::Description(types, columns) => {
@@ -159,7 +246,11 @@ impl Session {
                 })
             }
             Reply::Answers(headers) => self
-                .receive_results(link, headers)
+                .receive_results(
+                    link,
+                    headers,
+                    statement.batch.as_ref().is_some_and(|it| it.mode == BatchMode::Trial),
+                )
                 .await?
                 .map(|results| Output { results, ..Output::default() }),
         }))
@@ -169,16 +260,20 @@ impl Session {
         &self,
         link: &mut Link,
         headers: Vec<ResultHeader>,
+        is_trial: bool,
     ) -> io::Result<Result<Vec<StatementResult>>> {
+        let has_written = !is_trial && headers.iter().any(|header| !matches!(header, ResultHeader::Rows(..)));
         let mut results = Vec::new();
         for header in headers {
             results.push(match header {
                 ResultHeader::Change(rows) => Ok(StatementResult::Change { rows }),
-                ResultHeader::SchemaChange => Ok(StatementResult::SchemaChange),
-                ResultHeader::Rows(columns, count) => self.receive_rows(link, columns, count).await?,
+                ResultHeader::SchemaChange => Ok(StatementResult::SchemaChange { warnings: Vec::new() }),
+                ResultHeader::SchemaWarnings(warnings) => Ok(StatementResult::SchemaChange { warnings }),
+                ResultHeader::Rows(columns, count) | ResultHeader::Returned(columns, count) => {
+                    self.receive_rows(link, columns, count, has_written).await?
+                }
             });
         }
-        let has_written = results.iter().any(|result| matches!(result, Ok(StatementResult::Change { .. })));
         Ok(Result::from_iter(results).map_err(|error| match has_written {
             true => Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)")),
             false => error,
@@ -191,6 +286,7 @@ impl Session {
         link: &mut Link,
         columns: WireColumns,
         count: usize,
+        is_write: bool,
     ) -> io::Result<Result<StatementResult>> {
         let mut result = Ok((Vec::new(), self.context.memory_pool.reservation()));
         let mut buffer = self.context.memory_pool.reservation();
@@ -207,6 +303,7 @@ impl Session {
             Ok((rows, memory)) => Ok(StatementResult::Rows {
                 rows: ResultSet { columns: columns.into(), rows },
                 age: Duration::ZERO,
+                is_write,
                 memory,
             }),
             Err(error) => Err(Error::new(code::INSUFFICIENT_RESOURCES, error.to_string())),
@@ -237,25 +334,46 @@ impl Session {
             let statement: Statement =
                 serde_json::from_slice(&receive(&mut session.link, JSON, &mut text_memory).await?)?;
             let _in_flight = session.slot.begin_request();
-            let Statement { request, mode, sql, types, key, database, settings, is_in_transaction } =
-                statement;
-            let types = types.into_iter().map(|it| it.0).collect();
-            let arguments =
-                Arguments { values: receive_values(&mut session.link, &mut values_memory).await?, types };
-            (session.database, session.settings) = (database, Settings::with_overrides(settings));
+            let Statement {
+                request,
+                mode,
+                sql,
+                types,
+                key,
+                database,
+                settings,
+                is_in_transaction,
+                batch,
+                ..
+            } = statement;
+            let is_outdated = statement.exact_types.is_none();
+            let types = statement.exact_types.unwrap_or(types).into_iter().map(|it| it.0).collect();
+            let values = receive_values(&mut session.link, &mut values_memory).await?;
+            let batch = match batch {
+                Some(batch) => {
+                    Some(batch.receive(&mut session.link, [&mut text_memory, &mut values_memory]).await?)
+                }
+                None => None,
+            };
+            session.database = database;
+            let restored = Settings::with_overrides(settings).map(|settings| session.settings = settings);
             session.registration.adopt(key);
             session.publish_idle(is_in_transaction);
             let mut outcome = None;
             if cluster.is_open(&channel) {
                 let work = async {
-                    session.check_caller()?;
-                    session.run_locally(mode, &sql, arguments).await
+                    session.check_caller().and(restored)?;
+                    let (batch, is_read_only) = (batch.transpose()?, statement.is_read_only);
+                    session.run_locally(mode, &sql, Arguments { values, types, batch, is_read_only }).await
                 };
                 outcome = Some(
                     forwarded::scope(Some(forwarded::Request::new(&channel, request, None)), work).await,
                 );
             }
             session.publish_idle(is_in_transaction);
+            if is_outdated && let Some(Ok(output)) = &mut outcome {
+                codec::downgrade(output);
+            }
             send_reply(&mut session.link, mode, outcome.filter(|it| it.is_ok() || cluster.is_open(&channel)))
                 .await?;
         }
@@ -264,9 +382,13 @@ impl Session {
 
 async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
     let header = |result: &StatementResult| match result {
+        StatementResult::Rows { rows, is_write: true, .. } => {
+            ResultHeader::Returned(rows.columns[..].into(), rows.rows.len())
+        }
         StatementResult::Rows { rows, .. } => ResultHeader::Rows(rows.columns[..].into(), rows.rows.len()),
         StatementResult::Change { rows } => ResultHeader::Change(*rows),
-        StatementResult::SchemaChange => ResultHeader::SchemaChange,
+        StatementResult::SchemaChange { warnings } if warnings.is_empty() => ResultHeader::SchemaChange,
+        StatementResult::SchemaChange { warnings } => ResultHeader::SchemaWarnings(warnings.clone()),
     };
     match (outcome, mode) {
         (None, _) => write_json(link, &Reply::ChannelClosed)?,
@@ -303,7 +425,7 @@ async fn receive(link: &mut Link, expected: u8, memory: &mut Reservation) -> io:
 }
 
 async fn receive_values(link: &mut Link, memory: &mut Reservation) -> io::Result<Vec<Datum>> {
-    codec::read_values(&mut Cursor::new(&receive(link, VALUES, memory).await?), 0).map_err(io::Error::other)
+    codec::read_values(&mut Cursor::new(&receive(link, VALUES, memory).await?)).map_err(io::Error::other)
 }
 
 fn to_client_error(failure: Failure) -> Error {

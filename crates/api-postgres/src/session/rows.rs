@@ -10,7 +10,7 @@ use crate::{
     types, value,
 };
 use std::{sync::Arc, vec};
-use tollgate_sql::{Column, Datum, ResultSet};
+use tollgate_sql::{Column, Datum, ResultSet, postgres::TimeZone};
 use tollgate_sys::{
     memory_pool::Reservation,
     offload::{self, NETWORK_THREAD_BYTES_MAX},
@@ -102,13 +102,14 @@ impl Cursor {
         memory: &mut Reservation,
         formats: &Formats,
         rows_max: Option<usize>,
+        zone: &TimeZone,
     ) -> Outcome {
         let mut count = 0;
         for row in self.rows.by_ref().take(rows_max.unwrap_or(usize::MAX)) {
             let encode = |out: &mut Vec<u8>| {
                 out.extend((row.len() as u16).to_be_bytes());
                 for (position, (datum, column)) in row.iter().zip(&self.columns).enumerate() {
-                    value::write(out, datum, column.sql_type, formats.of(position));
+                    value::write(out, datum, column.sql_type, formats.of(position), zone);
                 }
             };
             send_row(link, memory, b'D', &row, encode).await?;
@@ -116,7 +117,7 @@ impl Cursor {
         }
         match self.tag {
             _ if self.rows.len() > 0 => link.replies.signal(Signal::PortalSuspended),
-            "SHOW" => link.replies.complete(self.tag),
+            "SHOW" | "CALL" => link.replies.complete(self.tag),
             tag => link.replies.complete(&format!("{tag} {count}")),
         }
         Ok(())
@@ -129,18 +130,22 @@ impl Cursor {
         link: &mut Link,
         memory: &mut Reservation,
         options: &CopyOptions,
+        zone: &TimeZone,
     ) -> Outcome {
         let (is_binary, count) = (options.format == CopyFormat::Binary, self.rows.len());
-        link.replies
-            .copy_out_response(if is_binary { Format::Binary } else { Format::Text }, self.columns.len());
-        if options.has_header && !is_binary {
+        link.replies.copy_response(
+            b'H',
+            if is_binary { Format::Binary } else { Format::Text },
+            self.columns.len(),
+        );
+        if options.has_header {
             link.replies.message(b'd', |out| options.write_header(out, &self.columns));
         }
         let mut header = if is_binary { BINARY_HEADER } else { &[] };
         for row in self.rows.by_ref() {
             let encode = |out: &mut Vec<u8>| {
                 out.extend(std::mem::take(&mut header));
-                options.write_row(out, &row, &self.columns);
+                options.write_row(out, &row, &self.columns, zone);
             };
             send_row(link, memory, b'd', &row, encode).await?;
         }

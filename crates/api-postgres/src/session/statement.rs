@@ -2,6 +2,7 @@
 
 use super::{
     Outcome, Portal, PortalState, Session,
+    batch::{as_call, not_atomic},
     engine::Arguments,
     revoked_portal,
     rows::{self, Cursor},
@@ -13,6 +14,7 @@ use crate::{
     message::{Format, Formats},
     reply::Signal,
     settings::{self, SETTINGS},
+    transaction::interactive_write,
 };
 use std::ops::Range;
 use tollgate_config::limits;
@@ -24,7 +26,7 @@ type Script = [(Range<usize>, Command)];
 /// Returns PostgreSQL's command tag for a statement that affected `rows` rows.
 fn change_tag(tag: &str, rows: u64) -> String {
     match tag {
-        "INSERT" | "UPSERT" | "WITH" => format!("INSERT 0 {rows}"),
+        "INSERT" | "UPSERT" => format!("INSERT 0 {rows}"),
         "UPDATE" | "DELETE" => format!("{tag} {rows}"),
         "TRUNCATE" => "TRUNCATE TABLE".to_string(),
         _ => tag.to_string(),
@@ -32,21 +34,74 @@ fn change_tag(tag: &str, rows: u64) -> String {
 }
 
 impl Session {
+    /// Checks that a statement may commit immediately.
+    pub(super) fn check_writable(&self) -> Result<()> {
+        self.transaction.check_read_write(&self.settings)?;
+        match self.transaction.is_open() {
+            true => Err(interactive_write()),
+            false if self.has_committed => Err(not_atomic()),
+            false => Ok(()),
+        }
+    }
+
     pub(super) async fn query(&mut self, text: &str) -> Outcome {
+        if self.batch.is_some() {
+            return Err(Error::new(
+                code::NOT_SUPPORTED,
+                "end a batch with Sync before you send a simple query",
+            )
+            .into());
+        }
+
         self.statements.remove("");
         self.portals.remove("");
         let script = command::read_all(text)?;
         if script.is_empty() {
             self.link.replies.signal(Signal::EmptyQuery);
         }
-        if script.len() > 1 && script.iter().any(|(_, command)| matches!(command, Command::Change { .. })) {
+        let is_alone = script.len() == 1;
+        let calls_may_write = match &script[..] {
+            [(_, Command::Transaction(Control::Begin { is_read_only })), rest @ ..] => {
+                !is_read_only && matches!(rest, [_, (_, Command::Transaction(Control::Commit))])
+            }
+            _ => true,
+        };
+        let writes = |command: &Command| {
+            if as_call(command).is_some() {
+                return calls_may_write && self.check_writable().is_ok();
+            }
+            matches!(command, Command::Change { .. })
+                || !is_alone && matches!(command, Command::CopyFrom { .. })
+        };
+        if script.iter().any(|(_, command)| writes(command)) {
             return self.run_write_batch(text, &script).await;
         }
         for (at, command) in &script {
-            let result = self.run_command(command, Arguments::default()).await;
+            let result = match as_call(command) {
+                Some(sql) => self.send_read_only_call(command, sql).await.map(|()| None),
+                None => self.run_command(command, Arguments::default()).await,
+            };
             if let Some(cursor) =
                 result.map_err(|failure| failure.offset_by(text[..at.start].chars().count()))?
             {
+                self.send_all(cursor).await?;
+            }
+        }
+        self.copy_in.iter_mut().for_each(|copy| copy.is_simple = true);
+        Ok(())
+    }
+
+    /// Runs a CALL that must not write, and sends all of its result sets.
+    async fn send_read_only_call(&mut self, command: &Command, sql: &Sql) -> Outcome {
+        let Some(results) = self.call_read_only(sql, Arguments::default()).await? else {
+            self.check_writable()?;
+            return Err(not_atomic().into());
+        };
+        if results.is_empty() {
+            self.link.replies.complete("CALL");
+        }
+        for result in results {
+            if let Some(cursor) = self.handle_result(command, Some(result)) {
                 self.send_all(cursor).await?;
             }
         }
@@ -56,10 +111,12 @@ impl Session {
     async fn send_all(&mut self, mut cursor: Cursor) -> Outcome {
         let formats = cursor.formats.clone();
         rows::write_columns(&mut self.link.replies, &cursor.columns, &formats);
-        cursor.send(&mut self.link, &mut self.message_memory, &formats, None).await
+        cursor
+            .send(&mut self.link, &mut self.message_memory, &formats, None, &self.settings.time_zone())
+            .await
     }
 
-    /// Runs a multi-statement message that contains writes.
+    /// Runs a message that contains writes.
     ///
     /// PostgreSQL runs such a message as one transaction, and the engine does the same for consecutive
     /// writes. An enclosing BEGIN and COMMIT are allowed, because the whole transaction is known up front.
@@ -73,7 +130,7 @@ impl Session {
             _ => (script, false),
         };
         self.transaction.check_usable()?;
-        self.transaction.check_writable(&self.settings)?;
+        self.check_writable()?;
         // Writes must come last, because a later statement could fail after they have committed.
         let mut writes = inner.iter().skip_while(|(_, command)| matches!(command, Command::Query(_)));
         if !writes.all(|(_, command)| matches!(command, Command::Change { .. })) {
@@ -85,11 +142,12 @@ impl Session {
         let (start, end) = (inner[0].0.start, inner[inner.len() - 1].0.end);
         let sql = Sql { text: text[start..end].to_string(), offset: text[..start].chars().count() };
         let mut results = self.run_sql(&sql, Arguments::default()).await?.into_iter();
+        self.has_committed = true;
         if is_block {
             self.link.replies.complete("BEGIN");
         }
-        // A group of DDL statements produces a single result.
-        for (_, command) in inner {
+        // A group of DDL statements produces a single result, and a CALL may produce several.
+        for (_, command) in inner.iter().cycle().take(inner.len().max(results.len())) {
             if let Some(cursor) = self.handle_result(command, results.next()) {
                 self.send_all(cursor).await?;
             }
@@ -101,12 +159,23 @@ impl Session {
     }
 
     /// Returns a cursor if the result has rows. Otherwise sends the command tag.
-    fn handle_result(&mut self, command: &Command, result: Option<StatementResult>) -> Option<Cursor> {
+    pub(super) fn handle_result(
+        &mut self,
+        command: &Command,
+        result: Option<StatementResult>,
+    ) -> Option<Cursor> {
         let rows = match result {
             Some(StatementResult::Rows { rows, memory, .. }) => {
-                return Some(Cursor::new(rows, memory, "SELECT"));
+                let tags = ["INSERT 0", "UPDATE", "DELETE", "CALL"];
+                let is_own =
+                    |own: &&str| matches!(command, Command::Change { tag, .. } if own.starts_with(tag));
+                return Some(Cursor::new(rows, memory, tags.into_iter().find(is_own).unwrap_or("SELECT")));
             }
             Some(StatementResult::Change { rows, .. }) => rows,
+            Some(StatementResult::SchemaChange { warnings }) => {
+                warnings.iter().for_each(|warning| self.link.replies.warning(code::WARNING, warning));
+                0
+            }
             _ => 0,
         };
         let tag = if let Command::Change { tag, .. } = command { tag } else { "SELECT 0" };
@@ -144,16 +213,12 @@ impl Session {
         match command {
             Command::Empty => self.link.replies.signal(Signal::EmptyQuery),
             Command::Query(sql) => return Ok(Some(self.select(sql, arguments).await?)),
-            Command::Change { sql, .. } => {
-                self.transaction.check_writable(&self.settings)?;
-                let result = self.run_sql(sql, arguments).await?.pop();
-                self.batch_writes += 1;
-                return Ok(self.handle_result(command, result));
-            }
+            Command::Change { .. } => unreachable!("writes run as batches"),
+            Command::CopyFrom { table, columns, options } => self.begin_copy(table, columns, options).await?,
             Command::Copy { query, options } => {
                 self.select(query, arguments)
                     .await?
-                    .copy(&mut self.link, &mut self.message_memory, options)
+                    .copy(&mut self.link, &mut self.message_memory, options, &self.settings.time_zone())
                     .await?
             }
             Command::Declare { name, query, is_binary, is_held } => {

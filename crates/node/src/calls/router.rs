@@ -93,6 +93,9 @@ impl CallRouter {
         executors: Executors,
         token_key: Option<TokenKey>,
     ) -> CallRouter {
+        if let Some(key) = &token_key {
+            registry.get().set_token_key(key);
+        }
         CallRouter {
             registry,
             ring,

@@ -138,15 +138,16 @@ impl SchemaChanges {
     /// after the change, and can reject it.
     pub async fn apply_ddl(
         self: &Arc<Self>,
-        text: &str,
+        ddl::Input { text, dialect }: ddl::Input<'_>,
         four_eyes: bool,
         inspect: impl FnOnce(&Catalog, &Catalog) -> Result<(), SchemaRejection> + Send + 'static,
     ) -> Result<Vec<String>, SchemaRejection> {
         let text = text.to_string();
-        let _models = self.load_models(text.clone()).await?;
+        let _models = self.load_models(text.clone(), dialect).await?;
         let plan = move |registry: &Registry, now_us| {
-            let (mut change, warnings) = SchemaChange::by_ddl(registry, &text, now_us)?;
-            change.delete_records(&text, |topic| {
+            let input = ddl::Input { text: &text, dialect };
+            let (mut change, warnings) = SchemaChange::by_ddl(registry, input, now_us)?;
+            change.delete_records(input, |topic| {
                 [topic, &dead_letters_of(topic)].map(|name| number_of(&declared_id(name)))
             });
             if four_eyes && change.changes_packs() {
@@ -161,13 +162,19 @@ impl SchemaChanges {
     }
 
     /// Loads the models that the `CREATE PACK` statements in `text` reference.
-    async fn load_models(&self, text: String) -> Result<Vec<ModelSet>, SchemaRejection> {
+    async fn load_models(
+        &self,
+        text: String,
+        dialect: ddl::Dialect,
+    ) -> Result<Vec<ModelSet>, SchemaRejection> {
         let (registry, mut loaded) = (self.router.registry(), Vec::new());
         if text.contains("sha256:") {
             let packs = run_in_background(move || {
                 let mut after = (**registry.catalog()).clone();
                 // Planning reports invalid DDL.
-                ddl::change(&mut after, &text).map(|_| after.packs).unwrap_or_default()
+                ddl::change(&mut after, ddl::Input { text: &text, dialect })
+                    .map(|_| after.packs)
+                    .unwrap_or_default()
             });
             for pack in packs.await? {
                 loaded.push(models::load(&self.router, &pack).await?);
@@ -642,7 +649,10 @@ impl Task for StartupTask {
             return Ok(vec![0]);
         }
         let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
-        let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
+        let (all, now_us) = (Vec::from_iter(stores.iter().map(|store| &**store)), clock::wall_us());
+        let (schemas, postponed) = SchemaChange::applicable_schemas(&self.registry, &all, now_us);
+        postponed.iter().for_each(|warning| tracing::warn!("{warning}"));
+        let change = SchemaChange::by_declared(&self.registry, &schemas, stores[0], given_us, now_us);
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             let before = stores[0].catalog().clone();
             change.run(stores)?;

@@ -9,7 +9,7 @@ use tollgate_schema::{
     catalog::{Catalog, TableId},
     mask::Mask,
 };
-use tollgate_sql::{Query, Verb, Write, system_view::ViewDefinition};
+use tollgate_sql::{Query, Statement, Verb, Write, system_view::ViewDefinition};
 
 pub(super) fn masks_personal(caller: &Caller) -> bool {
     !caller.privileges().has(Permission::Personal)
@@ -49,10 +49,22 @@ fn check_reads(
     }
 }
 
-pub(super) fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), PermissionDenied> {
+pub(super) fn check_transaction(
+    caller: &Caller,
+    catalog: &Catalog,
+    statements: &[Statement],
+) -> Result<(), PermissionDenied> {
+    statements.iter().try_for_each(|statement| match statement {
+        Statement::Query(query) => check_query(caller, catalog, query),
+        Statement::Write(write) => check_write(caller, catalog, write),
+    })
+}
+
+fn check_write(caller: &Caller, catalog: &Catalog, write: &Write) -> Result<(), PermissionDenied> {
     caller.require(Permission::Sql, "modify rows with SQL")?;
     let tables = write.tables();
     check_reads(caller, catalog, &tables)?;
+    check_reads(caller, catalog, &BTreeSet::from_iter(write.columns().map(|_| write.table())))?;
     // Writes that involve personal columns require PERSONAL. If they ran on masked data instead, they would
     // store masked values, and their conditions would match unexpected rows.
     let Some(table) = tables.into_iter().find(|table| Mask::of(catalog, *table).is_some()) else {
@@ -76,18 +88,34 @@ pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<T
 }
 
 /// Audits a transaction's reads and inserts, and returns the audit subject for its updates and deletes, if
-/// any. Inserts are too frequent to log individually, so the audit log only counts them.
-pub(super) fn audit_writes(caller: &Caller, catalog: &Catalog, writes: &[Write]) -> Option<String> {
+/// any. Inserts are too frequent to log individually, so the audit log only counts them. A trial run only
+/// reads.
+pub(super) fn audit_writes(
+    caller: &Caller,
+    catalog: &Catalog,
+    statements: &[Statement],
+    is_trial: bool,
+) -> Option<String> {
     let mut changed = BTreeSet::new();
-    for write in writes {
+    for statement in statements {
+        let write = match statement {
+            Statement::Write(write) => write,
+            Statement::Query(query) => {
+                audit_reads(caller, catalog, query.tables());
+                continue;
+            }
+        };
         let (name, mut tables) = (catalog.table(write.table()).name.as_str(), write.tables());
-        if matches!(write.verb(), Verb::Insert | Verb::Upsert) {
-            let verb = if write.verb() == Verb::Insert { "INSERT" } else { "UPSERT" };
-            caller.audit_write(format_args!("{verb} in {name}"));
-        } else {
-            changed.insert(name);
-            tables.remove(&write.table());
+        match write.verb() {
+            _ if is_trial => {}
+            _ if write.is_upsert() => caller.audit_write(format_args!("UPSERT in {name}")),
+            Verb::Insert => caller.audit_write(format_args!("INSERT in {name}")),
+            _ => {
+                changed.insert(name);
+                tables.remove(&write.table());
+            }
         }
+        tables.extend(write.columns().map(|_| write.table()));
         audit_reads(caller, catalog, tables);
     }
     (!changed.is_empty()).then(|| format!("UPDATE or DELETE in {}", Vec::from_iter(changed).join(", ")))

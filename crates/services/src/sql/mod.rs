@@ -6,6 +6,8 @@
 //! reports how many statements completed.
 
 mod access;
+mod batch;
+mod call;
 mod error;
 mod read;
 pub mod system_procedures;
@@ -13,7 +15,10 @@ mod watch;
 mod write;
 
 pub use access::readable_views;
+pub use batch::{Batch, BatchEntry, BatchMode, BatchStatement, Trial};
+pub use call::{CALL_WRITES, Notices};
 pub use error::{Reason, StatementError};
+pub use tollgate_procedures::plpgsql::Diagnostic;
 pub use watch::Cancellation;
 
 use crate::status::snapshot_cache::SnapshotCache;
@@ -24,6 +29,7 @@ use tollgate_node::{
     calls::{
         change_control::ChangeControl,
         forwarded,
+        latency::Latency,
         router::CallRouter,
         schema_change::{SchemaChanges, SchemaRejection},
         slots::Slots,
@@ -37,10 +43,15 @@ use tollgate_node::{
 };
 use tollgate_procedures::tasks::RunShortTaskEverywhere;
 use tollgate_registry::{privileges::Permission, schema_change::SchemaChangeError};
-use tollgate_schema::{catalog::Catalog, ddl};
+use tollgate_schema::{
+    catalog::Catalog,
+    ddl,
+    lexer::{Kind, Lexer},
+    timestamp::ParsedTimestamp,
+};
 use tollgate_sql::{
-    Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
-    ResultSet, Script, SqlError, SqlType, Statement, Usage, Write, system_view::SystemView,
+    Clock, Column, Conventions, Datum, ErrorKind, Extension, PartitionScope, PlanBudget, PlanContext, Plans,
+    Random, ResultSet, Script, SqlError, SqlType, Statement, Usage, system_view::SystemView,
 };
 use tollgate_sys::{
     clock,
@@ -54,6 +65,7 @@ pub struct SqlService {
     pub executors: Executors,
     /// `None` on a single node.
     pub cluster: Option<Arc<Cluster>>,
+    pub latency: Arc<Latency>,
     pub board: Arc<StatusBoard>,
     pub memory_pool: MemoryPool,
     pub schema_changes: Arc<SchemaChanges>,
@@ -62,6 +74,8 @@ pub struct SqlService {
     pub slots: Arc<Slots>,
     /// Limits concurrent SQL planning, which does not queue behind `slots`.
     pub plan_slots: Arc<Slots>,
+    /// The limit on [`Request::timeout`], or 0 for none.
+    pub timeout_max_ms: u64,
     pub views: Arc<SnapshotCache>,
 }
 
@@ -73,9 +87,15 @@ pub struct Request {
     pub values: Vec<Datum>,
     /// The types of the leading parameters, if the client specified them.
     pub types: Vec<SqlType>,
+    /// If set, runs instead of `text`.
+    pub batch: Option<Arc<Batch>>,
     pub conventions: Conventions,
+    /// See [`PlanContext::has_native_types`]. It also selects VoltDB's dialect for DDL.
+    pub has_native_types: bool,
+    /// The session time zone, which only PostgreSQL conventions use.
+    pub time_zone: tollgate_sql::postgres::TimeZone,
     pub extension: Option<Arc<dyn Extension>>,
-    /// The caller's timeout for each group of statements. [`limits::QUERY_MAX_MS`] also applies.
+    /// The caller's timeout for each group of statements. It replaces [`limits::QUERY_MAX_MS`].
     pub timeout: Option<Duration>,
     /// Whether table scans may use relaxed consistency. Earlier SQL writes are always visible.
     ///
@@ -90,6 +110,8 @@ pub struct Request {
     /// The maximum number of result rows. A query that returns more fails.
     pub rows_max: usize,
     pub cancellation: Cancellation,
+    /// Receives the notices of a CALL, even if it fails.
+    pub notices: Notices,
 }
 
 impl Request {
@@ -99,7 +121,10 @@ impl Request {
             text: text.into(),
             values: Vec::new(),
             types: Vec::new(),
+            batch: None,
             conventions: Conventions::VoltDb,
+            has_native_types: false,
+            time_zone: tollgate_sql::postgres::TimeZone::UTC,
             extension: None,
             timeout: None,
             may_be_stale: false,
@@ -107,6 +132,7 @@ impl Request {
             is_read_only: false,
             rows_max: limits::RESULT_ROWS_MAX,
             cancellation: Cancellation::default(),
+            notices: Notices::default(),
         }
     }
 
@@ -117,7 +143,9 @@ impl Request {
             masks_personal: scope.masks_personal,
             system_views: &scope.system_views,
             conventions,
+            has_native_types: self.has_native_types,
             extension,
+            time_zone: &self.time_zone,
             types: &self.types,
             ..PlanContext::new(&scope.catalog)
         }
@@ -146,20 +174,24 @@ pub enum StatementResult {
     Rows {
         rows: ResultSet,
         age: Duration,
+        /// Whether the statement that returned the rows may have changed data.
+        is_write: bool,
         /// Charges the rows to the memory pool. Keep it for as long as they are buffered.
         memory: Reservation,
     },
     Change {
         rows: u64,
     },
-    SchemaChange,
+    SchemaChange {
+        warnings: Vec<String>,
+    },
 }
 
 /// The parameter and result types of a script, determined without running it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Description {
     pub parameters: Vec<SqlType>,
-    /// The result columns of the last statement, if it is a query.
+    /// The result columns of the last statement, if it returns rows.
     pub columns: Option<Vec<Column>>,
     /// The results of the script's `EXPLAIN` statements.
     pub explanations: Vec<ResultSet>,
@@ -168,10 +200,20 @@ pub struct Description {
 /// Consecutive statements that share a snapshot or a transaction.
 enum Group {
     Read(Vec<read::Plans>),
-    Write(Vec<Write>),
+    Write(Vec<Statement>),
 }
 
 impl Group {
+    fn authorize(&self, caller: &Caller, catalog: &Catalog) -> Result<(), Reason> {
+        match self {
+            Group::Read(queries) => {
+                queries.iter().try_for_each(|plans| access::check_query(caller, catalog, &plans.indexed))?
+            }
+            Group::Write(writes) => access::check_transaction(caller, catalog, writes)?,
+        }
+        Ok(())
+    }
+
     fn reads_no_rows(&self, service: &SqlService) -> bool {
         let reads_none = |read::Plans { indexed, .. }: &read::Plans| {
             indexed.explanation().is_some()
@@ -204,6 +246,9 @@ pub async fn run(
     caller: &Caller,
     request: Request,
 ) -> Result<Vec<StatementResult>, StatementError> {
+    if call::is_call(&request.text) {
+        return Ok(call::run(service, caller, request).await?);
+    }
     caller.require(Permission::SqlRead, "run SQL queries")?;
     let (began, timeout) = (clock::now(), request.timeout);
     let (mut request, mut attempts) = (Arc::new(request), 1);
@@ -230,10 +275,13 @@ async fn attempt(
     caller: &Caller,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, StatementError> {
+    if let Some(batch) = request.batch.clone() {
+        return Ok(batch::attempt(service, caller, request, batch).await?);
+    }
     let scope = Scope::new(service, caller);
     let (catalog, planning) = (scope.catalog.clone(), (request.clone(), service.clone()));
-    let watch = Watch::new(&request, caller.clone());
-    let planned = plan_within_budget(service, watch, move |budget| {
+    let watch = Watch::new(service, &request, caller.clone());
+    let planned = plan_within_budget(service, watch.clone(), move |budget| {
         let (request, service) = planning;
         plan_groups(&request, &scope, &service, budget)
     });
@@ -256,26 +304,23 @@ async fn attempt(
     let Some(groups) = groups else {
         caller.require(Permission::Admin, "change the schema")?;
         let record = caller.begin_change("DDL".to_string());
-        record.clone().around(change_schema(service, caller.clone(), record, &request.text)).await?;
-        return Ok(vec![StatementResult::SchemaChange]);
+        let warnings =
+            record.clone().around(change_schema(service, caller.clone(), record, &request)).await?;
+        return Ok(vec![StatementResult::SchemaChange { warnings }]);
     };
-    for group in &groups {
-        match group {
-            Group::Read(queries) => {
-                queries.iter().try_for_each(|plans| access::check_query(caller, &catalog, &plans.indexed))?
-            }
-            Group::Write(writes) => {
-                writes.iter().try_for_each(|write| access::check_write(caller, &catalog, write))?
-            }
-        }
-    }
+    groups.iter().try_for_each(|group| group.authorize(caller, &catalog))?;
     write::check_resumable(&groups)?;
     let (mut results, mut has_written) = (Vec::new(), false);
     for group in groups {
         let job = Job {
             service: service.clone(),
             catalog: catalog.clone(),
-            watch: Watch::new(&request, caller.clone()),
+            // The caller's timeout for the first group includes planning.
+            watch: if results.is_empty() {
+                watch.after_planning()
+            } else {
+                Watch::new(service, &request, caller.clone())
+            },
             now_us: clock::wall_us(),
         };
         let writes = matches!(group, Group::Write(_));
@@ -286,10 +331,7 @@ async fn attempt(
                     .for_each(|plans| access::audit_reads(caller, &catalog, plans.indexed.tables()));
                 read::run(job, queries, request.clone()).await
             }
-            Group::Write(writes) => match access::audit_writes(caller, &catalog, &writes) {
-                Some(subject) => caller.begin_change(subject).around(write::run(job, writes)).await,
-                None => write::run(job, writes).await,
-            },
+            Group::Write(writes) => write::run(job, writes, request.clone()).await,
         };
         // The outcome of a submitted write is reported even if the caller's permissions have since been
         // revoked.
@@ -312,13 +354,13 @@ async fn plan_within_budget<T: Send + 'static>(
     watch: Watch,
     plan: impl FnOnce(&PlanBudget) -> Result<T, SqlError> + Send + 'static,
 ) -> Result<(Result<T, SqlError>, Reservation), Reason> {
-    let (pool, queued) = (service.memory_pool.clone(), clock::now());
+    let (pool, queued, deadline) = (service.memory_pool.clone(), clock::now(), watch.clone());
     let work = move || {
         watch.exclude_wait(queued.elapsed());
         let (budget, mut memory) = (PlanBudget::new(watch.monitor(pool.reservation())), pool.reservation());
         (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
     };
-    Ok(service.plan_slots.clone().run(work).await?)
+    Ok(deadline.within_timeout(service.plan_slots.clone().run(work)).await??)
 }
 
 /// Plans a script without running it or binding `values`. DDL has no parameters or result columns.
@@ -327,19 +369,31 @@ pub async fn describe(
     caller: &Caller,
     request: Request,
 ) -> Result<Description, StatementError> {
+    if call::is_call(&request.text) {
+        return Ok(call::describe(service, caller, request).await?);
+    }
     caller.require(Permission::SqlRead, "run SQL queries")?;
     let scope = Scope::new(service, caller);
-    let described = plan_within_budget(service, Watch::new(&request, caller.clone()), move |budget| {
-        let Some(script) = Script::parse(&request.text, budget)? else { return Ok(Description::default()) };
-        let Plans { statements, parameters } = tollgate_sql::plan(&script, &request.plan_context(&scope))?;
-        let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
-        let queries: Vec<_> = statements.into_iter().map(query).collect();
-        Ok::<_, SqlError>(Description {
-            parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
-            columns: queries.last().and_then(Option::as_ref).map(|query| query.columns().to_vec()),
-            explanations: queries.iter().flatten().filter_map(|query| query.explanation().cloned()).collect(),
-        })
-    });
+    let described =
+        plan_within_budget(service, Watch::new(service, &request, caller.clone()), move |budget| {
+            let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else {
+                return Ok(Description::default());
+            };
+            let Plans { statements, parameters } =
+                tollgate_sql::plan(&script, &request.plan_context(&scope))?;
+            let columns = statements.last().and_then(Statement::columns).map(<[Column]>::to_vec);
+            let query = |statement| if let Statement::Query(query) = statement { Some(query) } else { None };
+            let queries: Vec<_> = statements.into_iter().map(query).collect();
+            Ok::<_, SqlError>(Description {
+                parameters: parameters.into_iter().map(|parameter| parameter.sql_type).collect(),
+                columns,
+                explanations: queries
+                    .iter()
+                    .flatten()
+                    .filter_map(|query| query.explanation().cloned())
+                    .collect(),
+            })
+        });
     let (described, _plan_memory) = described.await?;
     if described.is_err() {
         prove_leadership(service).await?;
@@ -354,7 +408,14 @@ fn plan_groups(
     service: &SqlService,
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
-    let Some(script) = Script::parse(&request.text, budget)? else { return Ok(None) };
+    let script = match Script::parse_as(&request.text, request.conventions, budget) {
+        // Only VoltDB's grammar has syntax such as `0x1F`.
+        Err(error) if request.has_native_types && error.kind == ErrorKind::Syntax => {
+            Script::parse(&request.text, budget).or(Err(error))
+        }
+        parsed => parsed,
+    };
+    let Some(script) = script? else { return Ok(None) };
     let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
     let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
@@ -368,21 +429,18 @@ fn plan_groups(
     for statement in statements {
         let scanning =
             if let Some(Statement::Query(query)) = without_indexes.next() { Some(query) } else { None };
+        if statement.as_write().is_some() {
+            write::check_no_system_view(&statement, &scope.catalog)?;
+        }
         match (statement, groups.last_mut()) {
             (Statement::Query(indexed), Some(Group::Read(queries))) => {
                 queries.push(read::Plans { indexed, scanning })
             }
-            (Statement::Write(write), _)
-                if write.tables().iter().any(|id| scope.catalog.table(*id).is_internal()) =>
-            {
-                let message = "a statement that changes rows cannot read a system view; run the SELECT first";
-                return Err(SqlError::new(ErrorKind::Unsupported, message));
-            }
-            (Statement::Write(write), Some(Group::Write(writes))) => writes.push(write),
+            (write @ Statement::Write(_), Some(Group::Write(writes))) => writes.push(write),
             (Statement::Query(indexed), _) => {
                 groups.push(Group::Read(vec![read::Plans { indexed, scanning }]))
             }
-            (Statement::Write(write), _) => groups.push(Group::Write(vec![write])),
+            (write, _) => groups.push(Group::Write(vec![write])),
         }
     }
     Ok(Some(groups))
@@ -400,6 +458,14 @@ struct Job {
     now_us: i64,
 }
 
+/// The clock of statements that must not sleep, because they hold a partition or a planning slot.
+const CLOCK: Clock = Clock { stopwatch_ns: clock::stopwatch_ns, wall_us: clock::wall_us, sleep: None };
+
+/// Returns a generator with a new seed.
+fn random() -> Random {
+    Random::new(u128::from(clock::entropy()) << 64 | u128::from(clock::entropy()))
+}
+
 impl Job {
     /// Returns a progress callback with a memory reservation of its own.
     fn monitor(&self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<> {
@@ -415,20 +481,37 @@ impl Job {
     }
 }
 
-/// Applies DDL. DDL that matches the existing schema succeeds without effect, so setup scripts can be rerun.
+/// Returns whether DDL has a timestamp without an offset, or converts a column to a date or timestamp.
+fn may_depend_on_time_zone(text: &str) -> bool {
+    Lexer::new(text).zip(Lexer::new(text).skip(1)).any(|(before, token)| match token.kind {
+        Kind::String => ParsedTimestamp::parse(&token.value()).is_some_and(|time| !time.has_zone()),
+        _ => before.is("TYPE") && token.is_any(&["DATE", "TIMESTAMP", "TIMESTAMPTZ"]),
+    })
+}
+
+/// Applies DDL and returns its warnings. DDL that [changes nothing](ddl::difference) succeeds without effect,
+/// so setup scripts can be rerun.
 async fn change_schema(
     service: &SqlService,
     caller: Caller,
     record: ChangeRecord,
-    text: &str,
-) -> Result<(), Reason> {
+    Request { text, conventions, has_native_types, time_zone, .. }: &Request,
+) -> Result<Vec<String>, Reason> {
     if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
-        return Ok(());
+        return Ok(Vec::new());
     }
+    let dialect = match conventions {
+        Conventions::PostgreSql if !has_native_types => ddl::Dialect::PostgreSql,
+        _ => ddl::Dialect::VoltDb,
+    };
     let (catalog, ddl_text) = (service.router.registry().catalog().clone(), text.to_string());
-    let difference = service.plan_slots.clone().run(move || ddl::difference(&catalog, &ddl_text)).await?;
+    let difference = service
+        .plan_slots
+        .clone()
+        .run(move || ddl::difference(&catalog, ddl::Input { text: &ddl_text, dialect }))
+        .await?;
     let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
-        return Ok(service.schema_changes.confirm().await?);
+        return Ok(service.schema_changes.confirm().await.map(|()| Vec::new())?);
     };
     service
         .change_control
@@ -438,7 +521,7 @@ async fn change_schema(
     let inspect = move |before: &Catalog, after: &Catalog| {
         planned.describe(|| {
             // Recreating a topic deletes its records without changing the catalog.
-            let emptied = ddl::dropped_topics(before, &statements)
+            let emptied = ddl::dropped_topics(before, ddl::Input { text: &statements, dialect })
                 .into_iter()
                 .map(|topic| format!("delete the records of topic {topic}"));
             subject::catalog_changes(before, after).into_iter().chain(emptied).collect()
@@ -446,18 +529,24 @@ async fn change_schema(
         caller.check_role_changes(before, after)?;
         Ok(caller.check_revoked()?)
     };
-    let outcome =
-        service.schema_changes.apply_ddl(text, service.change_control.requires_four_eyes(), inspect).await;
+    let outcome = service
+        .schema_changes
+        .apply_ddl(ddl::Input { text, dialect }, service.change_control.requires_four_eyes(), inspect)
+        .await;
     if let Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) = &outcome {
         record.describe(|| vec![format!("DDL: {}", error.message)]);
     }
     match outcome {
-        Ok(warnings) => {
+        Ok(mut warnings) => {
+            if !tollgate_sql::postgres::datetime::is_utc(time_zone) && may_depend_on_time_zone(text) {
+                let warning = "DDL interprets dates and times in UTC, not in the session's time zone";
+                warnings.push(warning.to_owned());
+            }
             warnings.iter().for_each(|warning| tracing::warn!("schema change: {warning}"));
             if service.change_control.has_older_files() {
                 tracing::warn!("another node has newer schema files, which may override this DDL");
             }
-            Ok(())
+            Ok(warnings)
         }
         // Explain how the definition differs from the existing one, for users who rerun a script.
         Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {

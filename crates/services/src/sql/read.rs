@@ -4,7 +4,7 @@
 //! lookups that exceed their work limit, run on read snapshots on a low-priority thread.
 
 use super::{
-    Job, Reason, Request, StatementResult,
+    CLOCK, Job, Reason, Request, StatementResult, random,
     watch::{budget, charge},
 };
 use crate::status::snapshot_cache::Snapshots;
@@ -23,7 +23,8 @@ use tollgate_procedures::{
 };
 use tollgate_schema::catalog::Catalog;
 use tollgate_sql::{
-    Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet, SnapshotSource, SqlError, Usage,
+    Clock, Environment, ErrorKind, PartitionScope, Partitions, Query, ResultSet, SnapshotSource, SqlError,
+    Usage,
 };
 use tollgate_storage::{HistorySlice, ReadSnapshot, SliceCursor, Store, tier::DiskError};
 use tollgate_sys::{clock, memory_pool::Reservation};
@@ -58,7 +59,9 @@ pub(super) async fn run(
     let needs_scan = queries.iter().any(|plans| plans.indexed.has_full_scan());
     let queries: Arc<[Plans]> = queries.into();
     let fast_path = match scope {
-        PartitionScope::None => Some(compute(&job, &queries, request.rows_max).await?),
+        PartitionScope::None => {
+            Some(job.watch.within_timeout(compute(&job, &queries, request.rows_max)).await??)
+        }
         _ if !needs_scan && request.copy.is_none() => {
             Some(look_up(&job, &queries, scope, request.rows_max).await?)
         }
@@ -83,12 +86,19 @@ async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<O
     let work = move || {
         let watch = &mut budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
-        execute_all(queries, Partitions::Snapshots(&[]), &job, (watch, limits::LOOKUP_BYTES_MAX), rows_max)
+        execute_all(
+            queries,
+            Partitions::Snapshots(&[]),
+            &job,
+            (watch, limits::LOOKUP_BYTES_MAX, CLOCK),
+            rows_max,
+        )
     };
     Ok(slots.run(work).await?)
 }
 
 /// Runs the queries on read snapshots, blocking the current thread.
+#[expect(clippy::disallowed_methods, reason = "`pg_sleep` waits for time to pass, not for an event")]
 fn scan(
     job: &Job,
     queries: &[Plans],
@@ -111,7 +121,14 @@ fn scan(
             queries.iter().copied(),
             partitions,
             job,
-            (watch, limits::QUERY_BYTES_MAX),
+            (
+                watch,
+                limits::QUERY_BYTES_MAX,
+                Clock {
+                    sleep: Some(|seconds| std::thread::sleep(Duration::from_secs_f64(seconds))),
+                    ..CLOCK
+                },
+            ),
             request.rows_max,
         )
     };
@@ -196,7 +213,10 @@ impl SnapshotSource for SequentialSnapshots<'_> {
 }
 
 fn to_results(results: Vec<(ResultSet, Reservation)>, age: Duration) -> Vec<StatementResult> {
-    results.into_iter().map(|(rows, memory)| StatementResult::Rows { rows, age, memory }).collect()
+    results
+        .into_iter()
+        .map(|(rows, memory)| StatementResult::Rows { rows, age, is_write: false, memory })
+        .collect()
 }
 
 /// Runs the queries in order. Their results share one memory limit.
@@ -204,11 +224,12 @@ fn execute_all<'q>(
     queries: impl Iterator<Item = &'q Query>,
     partitions: Partitions<'_>,
     job: &Job,
-    (watch, memory_bytes): (&mut dyn FnMut(Usage) -> Result<(), SqlError>, usize),
+    (watch, memory_bytes, clock): (Monitor<'_>, usize, Clock),
     rows_max: usize,
 ) -> Outcome {
-    let ring = Some(job.service.router.ring());
-    let mut environment = Environment { parameters: &[], now_us: job.now_us, ring, memory_bytes, watch };
+    let (ring, random, clock) = (Some(job.service.router.ring()), random(), Some(&clock));
+    let mut environment =
+        Environment { parameters: &[], now_us: job.now_us, random, clock, ring, memory_bytes, watch };
     let execute = |query: &Query| {
         let result = DiskError::catch(|| query.execute(partitions, &mut environment, rows_max))??;
         let bytes: usize = result.rows.iter().flatten().map(tollgate_sql::Datum::bytes).sum();
@@ -251,6 +272,7 @@ fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapsh
     })
 }
 
+type Monitor<'a> = &'a mut dyn FnMut(Usage) -> Result<(), SqlError>;
 type Outcome = Result<Vec<(ResultSet, Reservation)>, SqlError>;
 
 /// A read-only transaction that runs indexed queries.
@@ -270,7 +292,7 @@ impl Task for Lookup {
                 queries,
                 Partitions::Stores(stores),
                 &self.job,
-                (watch, limits::LOOKUP_BYTES_MAX),
+                (watch, limits::LOOKUP_BYTES_MAX, CLOCK),
                 self.rows_max,
             )
         });

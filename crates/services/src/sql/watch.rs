@@ -1,6 +1,6 @@
 //! Enforces timeouts, cancellation, and work and memory limits for running SQL statements.
 
-use super::Request;
+use super::{Request, SqlService};
 use parking_lot::Mutex;
 use std::{
     sync::{
@@ -33,7 +33,9 @@ pub(super) struct Watch {
     start: Instant,
     /// The caller's timeout.
     timeout: Option<Duration>,
-    /// Time spent queued or throttled, which does not count toward [`QUERY_MAX`].
+    /// The server's limit on the running time.
+    running_max: Duration,
+    /// Time spent queued or throttled, which does not count toward `running_max`.
     waited: Arc<Mutex<Duration>>,
     cancellation: Cancellation,
     pub(super) caller: Caller,
@@ -41,11 +43,22 @@ pub(super) struct Watch {
 
 const QUERY_MAX: Duration = Duration::from_millis(limits::QUERY_MAX_MS);
 
+/// The interval at which a queued statement checks for cancellation.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 impl Watch {
     /// Starts the timer for a request.
-    pub(super) fn new(request: &Request, caller: Caller) -> Watch {
-        let cancellation = request.cancellation.clone();
-        Watch { start: clock::now(), timeout: request.timeout, waited: Arc::default(), cancellation, caller }
+    pub(super) fn new(service: &SqlService, request: &Request, caller: Caller) -> Watch {
+        let (timeout, cancellation) = (request.timeout, request.cancellation.clone());
+        // Even an unlimited timeout must be small enough to compute a deadline from.
+        let max_ms = u32::try_from(service.timeout_max_ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
+        let running_max = timeout.unwrap_or(QUERY_MAX).min(Duration::from_millis(max_ms.into()));
+        Watch { start: clock::now(), timeout, running_max, waited: Arc::default(), cancellation, caller }
+    }
+
+    /// Returns a watch for which the time so far counts only toward the caller's timeout.
+    pub(super) fn after_planning(&self) -> Watch {
+        Watch { waited: Arc::new(Mutex::new(self.start.elapsed())), ..self.clone() }
     }
 
     /// Excludes time spent queued or throttled from the server's query time limit.
@@ -62,7 +75,7 @@ impl Watch {
 
     /// Returns the time from the start to the deadline.
     fn time_limit(&self) -> Duration {
-        (QUERY_MAX + *self.waited.lock()).min(self.timeout.unwrap_or(Duration::MAX))
+        (self.running_max + *self.waited.lock()).min(self.timeout.unwrap_or(Duration::MAX))
     }
 
     pub(super) fn remaining(&self) -> Duration {
@@ -83,12 +96,18 @@ impl Watch {
         if self.remaining().is_zero() { Err(self.timeout()) } else { Ok(()) }
     }
 
-    /// Awaits read-only work, but not beyond the caller's timeout, even if the work is still queued.
+    /// Awaits read-only work, but not beyond the caller's timeout or a cancellation, even if it is queued.
     pub(super) async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, SqlError> {
-        let Some(timeout) = self.timeout else { return Ok(work.await) };
-        tokio::time::timeout(timeout.saturating_sub(self.start.elapsed()), work)
-            .await
-            .map_err(|_| self.timeout())
+        let mut work = std::pin::pin!(work);
+        loop {
+            let remaining = self.timeout.unwrap_or(Duration::MAX).saturating_sub(self.start.elapsed());
+            if remaining.is_zero() || self.cancellation.0.load(Ordering::Relaxed) {
+                self.check()?;
+            }
+            if let Ok(output) = tokio::time::timeout(remaining.min(POLL_INTERVAL), &mut work).await {
+                return Ok(output);
+            }
+        }
     }
 
     /// Returns a progress callback that enforces the deadline and cancellation, and charges `memory`.
@@ -102,8 +121,14 @@ impl Watch {
 
     pub(super) fn timeout(&self) -> SqlError {
         let seconds = self.time_limit().as_secs_f64();
+        let setting = if self.running_max < self.timeout.unwrap_or(QUERY_MAX) {
+            "the server's limits.sql_timeout_ms"
+        } else {
+            "statement_timeout or the request's timeout"
+        };
         let message = format!(
-            "the query was canceled after {seconds:.3} seconds because it exceeded the query timeout"
+            "the query was canceled after {seconds:.3} seconds because it exceeded the query timeout; to \
+             allow more time, raise {setting}"
         );
         SqlError::new(ErrorKind::Cancellation, message)
     }

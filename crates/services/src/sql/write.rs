@@ -4,9 +4,12 @@
 //! response. If a write needs a table scan, the scan runs beforehand on another thread, so that it does not
 //! block the partitions.
 
-use super::{Group, Job, Reason, StatementResult, watch::budget};
+use super::{
+    BatchMode, Group, Job, Reason, Request, StatementResult, access,
+    watch::{budget, charge},
+};
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::{
@@ -15,32 +18,82 @@ use tollgate_node::{
 };
 use tollgate_procedures::{
     Abort,
+    interrupt::Checkpoint,
     tasks::{RunTaskEverywhere, RunTaskInPartition, Task},
 };
-use tollgate_sql::{Environment, ErrorKind, SqlError, Transaction, Usage, Write};
+use tollgate_schema::catalog::Catalog;
+use tollgate_sql::{
+    Environment, ErrorKind, Outcome, SqlError, Statement, Transaction, Usage, datum::bytes_of,
+};
 use tollgate_storage::{Store, tier::DiskError};
+use tollgate_sys::offload;
 
 /// Maximum number of scan passes. Each pass examines only the rows that changed during the previous one, so
 /// the passes normally converge.
 const SCAN_PASSES_MAX: usize = 12;
 
-/// Runs all statements in one transaction and returns their row counts.
-pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementResult>, Reason> {
-    let service = job.service.clone();
-    let to_results = |counts: Vec<i64>| {
-        Vec::from_iter(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }))
+/// Number of statements from which a transaction is prepared and freed off the network thread.
+const MANY_STATEMENTS: usize = 256;
+
+/// Fails if a statement of a read-write transaction reads a system view, which needs read snapshots.
+pub(super) fn check_no_system_view(statement: &Statement, catalog: &Catalog) -> Result<(), SqlError> {
+    let tables = match statement {
+        Statement::Query(query) => query.tables(),
+        Statement::Write(write) => write.tables(),
     };
+    if tables.iter().any(|id| catalog.table(*id).is_internal()) {
+        let message = "a statement that changes rows cannot read a system view; run the SELECT first";
+        return Err(SqlError::new(ErrorKind::Unsupported, message));
+    }
+    Ok(())
+}
+
+/// Audits the statements, runs them in one transaction and returns their results.
+pub(super) async fn run(
+    job: Job,
+    statements: Vec<Statement>,
+    request: Arc<Request>,
+) -> Result<Vec<StatementResult>, Reason> {
+    let (caller, is_large) = (job.watch.caller.clone(), statements.len() > MANY_STATEMENTS);
+    let is_trial = request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Trial);
+    let prepare = async {
+        let subject = access::audit_writes(&caller, &job.catalog, &statements, is_trial);
+        let returns_rows = statements.iter().any(|statement| statement.columns().is_some());
+        let transaction = Transaction::new(statements, &job.catalog, job.service.router.ring());
+        (subject, WriteTask { job, request, transaction, is_trial, outcome: Arc::default() }, returns_rows)
+    };
+    let (subject, task, returns_rows) = offload::when(is_large, prepare).await;
+    let work = submit(task, returns_rows, is_large);
+    match subject {
+        Some(subject) => caller.begin_change(subject).around(work).await,
+        None => work.await,
+    }
+}
+
+async fn submit(
+    mut task: WriteTask,
+    returns_rows: bool,
+    is_large: bool,
+) -> Result<Vec<StatementResult>, Reason> {
+    let service = task.job.service.clone();
     if let Some(counts) =
         forwarded::claim::<RunTaskInPartition>().or_else(forwarded::claim::<RunTaskEverywhere>)
     {
         service.views.invalidate();
-        return Ok(to_results(counts));
+        // An earlier attempt has committed, and its receipt holds only the row counts.
+        return match returns_rows {
+            true => Err(CallError::Failed(response_lost()).into()),
+            false => {
+                Ok(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }).collect())
+            }
+        };
     }
-    let transaction = Transaction::new(writes, &job.catalog, service.router.ring());
-    let (home, error) = (transaction.single_partition(), Arc::new(Mutex::new(None)));
-    let mut task = WriteTask { job, transaction, error: error.clone() };
+    let (home, outcome, is_trial) =
+        (task.transaction.single_partition(), task.outcome.clone(), task.is_trial);
     if task.transaction.needs_prescan() {
-        task = service.slots.clone().run(move || task.search().map(|()| task)).await??;
+        let watch = task.job.watch.clone();
+        let search = service.slots.clone().run(move || task.search().map(|()| task));
+        task = watch.within_timeout(search).await???;
     }
     task.job.watch.caller.check_revoked()?;
     let registry = service.router.registry().clone();
@@ -51,13 +104,21 @@ pub(super) async fn run(job: Job, writes: Vec<Write>) -> Result<Vec<StatementRes
         None => system::call_on_executor(&service.router, None, RunTaskEverywhere { number }).await,
     };
     service.views.invalidate();
-    match (counts, error.lock().take()) {
-        (Err(CallError::Failed(failure)), Some(error))
-            if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement) =>
+    if is_large {
+        let task = ticket.task();
+        drop(ticket);
+        tokio::task::spawn_blocking(move || drop(task));
+    }
+    match (counts, outcome.lock().take()) {
+        (Ok(_), Some(Ok(results))) => Ok(results),
+        (Err(CallError::Failed(failure)), Some(outcome))
+            if matches!(failure.kind, FailureKind::Constraint | FailureKind::Statement)
+                && (is_trial || outcome.is_err()) =>
         {
-            Err(error.into())
+            Ok(outcome?)
         }
-        (counts, _) => Ok(to_results(counts?)),
+        (Err(error), _) => Err(error.into()),
+        (Ok(_), _) => Err(CallError::Failed(response_lost()).into()),
     }
 }
 
@@ -72,19 +133,28 @@ pub(super) fn check_resumable(groups: &[Group]) -> Result<(), Reason> {
     Ok(())
 }
 
+type TaskOutcome = Result<Vec<StatementResult>, SqlError>;
+
 struct WriteTask {
     job: Job,
     transaction: Transaction,
-    /// The error that caused a rollback. The call's failure carries only its message.
-    error: Arc<Mutex<Option<SqlError>>>,
+    request: Arc<Request>,
+    is_trial: bool,
+    /// The results, or the error that caused a rollback. The call's reply carries only counts or a message.
+    outcome: Arc<Mutex<Option<TaskOutcome>>>,
 }
 
 impl Job {
-    fn environment<'a>(&'a self, watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>) -> Environment<'a> {
+    pub(super) fn environment<'a>(
+        &'a self,
+        watch: &'a mut dyn FnMut(Usage) -> Result<(), SqlError>,
+    ) -> Environment<'a> {
         let ring = Some(self.service.router.ring());
         Environment {
             parameters: &[],
             now_us: self.now_us,
+            random: super::random(),
+            clock: Some(&super::CLOCK),
             ring,
             memory_bytes: limits::QUERY_BYTES_MAX,
             watch,
@@ -93,6 +163,49 @@ impl Job {
 }
 
 impl WriteTask {
+    fn locate(&self, error: SqlError) -> SqlError {
+        self.request.batch.iter().fold(error, |error, batch| batch.locate(error, self.transaction.position()))
+    }
+
+    /// Runs the statements. The limits on results are enforced here, while a rollback is still possible.
+    fn execute(&mut self, stores: &mut [&mut Store], checkpoint: Checkpoint<'_>) -> TaskOutcome {
+        self.job.watch.check()?;
+        self.job.check_catalog(stores[0].catalog())?;
+        // A bulk load can take seconds, which on an executor would count as a stall of the leader.
+        let is_load = self.request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Load);
+        let mut monitor = self.job.monitor();
+        let mut watch = budget(limits::TRANSACTION_SCAN_ROWS_MAX, move |usage| {
+            if is_load {
+                checkpoint.check_canceled();
+            }
+            monitor(usage)
+        });
+        let trial = self.request.batch.as_ref().and_then(|batch| batch.trial);
+        let mut environment = self.job.environment(&mut watch);
+        environment.random = trial.map_or(environment.random, super::Trial::random);
+        let outcomes = self.transaction.run(stores, &mut environment);
+        drop(watch);
+        let to_result = |Outcome { count, rows }| {
+            let Some(rows) = rows else { return Ok(StatementResult::Change { rows: count }) };
+            if rows.rows.len() > self.request.rows_max {
+                let message = format!(
+                    "the result has more than {} rows; change fewer rows or omit RETURNING",
+                    self.request.rows_max
+                );
+                return Err(SqlError::new(ErrorKind::Limit, message));
+            }
+            let mut memory = self.job.service.memory_pool.reservation();
+            charge(&mut memory, rows.rows.iter().map(|row| size_of_val(row) + bytes_of(row)).sum())?;
+            Ok(StatementResult::Rows { rows, age: Duration::ZERO, is_write: !self.is_trial, memory })
+        };
+        let results = outcomes
+            .map_err(|error| self.locate(error))?
+            .into_iter()
+            .map(to_result)
+            .collect::<TaskOutcome>()?;
+        trial.map_or(Ok(()), |trial| trial.verify(&results)).map(|()| results)
+    }
+
     fn search(&mut self) -> Result<(), Reason> {
         let (job, executors) = (&self.job, &self.job.service.executors);
         for _ in 0..SCAN_PASSES_MAX {
@@ -102,11 +215,13 @@ impl WriteTask {
                 }
                 None => executors.freeze_all(job.watch.remaining()),
             };
+            job.watch.check()?;
             let views = views.map_err(|error| Reason::Unavailable(format!("{error:#}")))?;
             views.iter().try_for_each(|view| job.check_catalog(view.rows.catalog()))?;
             let views = views.into_iter().map(|view| view.rows).collect();
             let prescan = || self.transaction.prescan(views, &mut job.environment(&mut job.monitor()));
-            if DiskError::catch(prescan).map_err(SqlError::from)?? <= limits::STATEMENT_SCAN_ROWS_MAX {
+            let scanned = DiskError::catch(prescan).map_err(SqlError::from)?;
+            if scanned.map_err(|error| self.locate(error))? <= limits::STATEMENT_SCAN_ROWS_MAX {
                 return Ok(());
             }
         }
@@ -118,12 +233,20 @@ impl WriteTask {
 
 impl Task for WriteTask {
     fn run(&mut self, stores: &mut [&mut Store]) -> Result<Vec<i64>, Abort> {
-        let watch = &mut budget(limits::TRANSACTION_SCAN_ROWS_MAX, self.job.monitor());
-        let counts = self
-            .job
-            .check_catalog(stores[0].catalog())
-            .and_then(|()| self.transaction.run(stores, &mut self.job.environment(watch)));
-        let counts = counts.inspect_err(|error| *self.error.lock() = Some(error.clone()))?;
-        Ok(counts.into_iter().map(|rows| rows as i64).collect())
+        self.run_preemptibly(stores, Checkpoint::NEVER)
+    }
+
+    fn run_preemptibly(
+        &mut self,
+        stores: &mut [&mut Store],
+        checkpoint: Checkpoint<'_>,
+    ) -> Result<Vec<i64>, Abort> {
+        let count = |result: &_| if let StatementResult::Change { rows } = result { *rows as i64 } else { 0 };
+        let outcome = self.execute(stores, checkpoint);
+        match self.outcome.lock().insert(outcome) {
+            Ok(_) if self.is_trial => Err(Abort::Statement("a trial run is always rolled back".to_string())),
+            Ok(results) => Ok(results.iter().map(count).collect()),
+            Err(error) => Err(error.clone().into()),
+        }
     }
 }

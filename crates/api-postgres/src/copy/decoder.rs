@@ -1,0 +1,322 @@
+//! Decodes the data of `COPY … FROM STDIN`. A client may split it into messages at any byte.
+
+use super::{BINARY_HEADER, CopyFormat, CopyOptions};
+use crate::{
+    error::{Error, Result, code},
+    message::{Format, Reader},
+    types, value,
+};
+use tollgate_config::limits;
+use tollgate_sql::{Column, Datum, postgres::TimeZone};
+
+/// The length of the binary header's signature and flags, which precede the length of its extension.
+const SIGNATURE_BYTES: usize = 15;
+
+/// An incremental decoder for the rows of one COPY statement.
+pub(crate) struct Decoder {
+    options: CopyOptions,
+    fields: Vec<Field>,
+    zone: TimeZone,
+    /// Received data. The bytes from `start` on are not decoded yet.
+    buffer: Vec<u8>,
+    start: usize,
+    /// The progress of the search for the end of the current line, relative to `start`.
+    scanned: usize,
+    is_in_quotes: bool,
+    /// The number of lines read. In the binary format, each row is a line.
+    pub(crate) line: usize,
+    expects_header: bool,
+    has_ended: bool,
+}
+
+struct Field {
+    name: String,
+    oid: u32,
+    /// Whether the NULL string means NULL if it is unquoted, and if it is quoted.
+    is_null: [bool; 2],
+}
+
+fn malformed(message: impl Into<String>) -> Error {
+    Error::new(code::BAD_COPY_FORMAT, message)
+}
+
+impl Decoder {
+    pub(crate) fn new(options: CopyOptions, columns: &[Column], zone: TimeZone) -> Result<Decoder> {
+        let mut fields = Vec::from_iter(columns.iter().map(|column| Field {
+            name: column.name.clone(),
+            oid: types::field(column).type_oid,
+            is_null: [true, false],
+        }));
+        for (names, is_quoted) in [(&options.force_not_null, false), (&options.force_null, true)] {
+            for name in names {
+                let field = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(name));
+                let unknown =
+                    || Error::new(code::UNKNOWN_COLUMN, format!("COPY does not load column {name:.80}"));
+                field.ok_or_else(unknown)?.is_null[usize::from(is_quoted)] = is_quoted;
+            }
+        }
+        let expects_header = options.has_header || options.format == CopyFormat::Binary;
+        let (buffer, start, scanned, is_in_quotes, line, has_ended) = Default::default();
+        Ok(Decoder {
+            options,
+            fields,
+            zone,
+            buffer,
+            start,
+            scanned,
+            is_in_quotes,
+            line,
+            expects_header,
+            has_ended,
+        })
+    }
+
+    /// Appends data, and returns the number of buffered bytes.
+    pub(crate) fn push(&mut self, data: &[u8]) -> usize {
+        self.buffer.drain(..std::mem::take(&mut self.start));
+        self.buffer.extend_from_slice(data);
+        self.buffer.len()
+    }
+
+    /// Returns the next complete row. `is_last` is true once all data has been pushed.
+    pub(crate) fn next_row(&mut self, is_last: bool) -> Result<Option<Vec<Datum>>> {
+        let is_binary = self.options.format == CopyFormat::Binary;
+        while self.start < self.buffer.len() || is_last && is_binary && self.expects_header {
+            let length = if is_binary { self.binary_length() } else { self.line_length(is_last) };
+            let Some(length) = length.filter(|_| !self.has_ended) else {
+                return self.check_incomplete(is_last).map(|()| None);
+            };
+            let record = &self.buffer[self.start..][..length];
+            (self.start, self.scanned) = (self.start + length, 0);
+            let row = if is_binary {
+                self.line += usize::from(!self.expects_header);
+                self.has_ended = record == super::BINARY_TRAILER;
+                self.binary_row(record)?
+            } else {
+                let line = self.strip_unescaped(self.strip_unescaped(record, b'\n'), b'\r');
+                self.line += line.split(|byte| *byte == b'\n').count();
+                self.has_ended = line == b"\\.";
+                self.text_row(line)?
+            };
+            if !std::mem::take(&mut self.expects_header) && !self.has_ended {
+                return Ok(Some(row));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails unless more data can complete the buffered record.
+    fn check_incomplete(&self, is_last: bool) -> Result<()> {
+        let limit = limits::POSTGRES_COPY_ROW_BYTES_MAX;
+        let problem = match self.options.format {
+            _ if self.has_ended => "data follows the end-of-data marker".to_string(),
+            CopyFormat::Csv if is_last => "unterminated CSV quoted field".to_string(),
+            _ if is_last => "unexpected end of the data".to_string(),
+            _ if self.buffer.len() - self.start <= limit => return Ok(()),
+            _ => format!("the row is longer than {} MiB; check the format and the quotes", limit >> 20),
+        };
+        Err(malformed(format!("line {}: {problem}", self.line + 1)))
+    }
+
+    fn locate(&self, error: Error, field: Option<&Field>) -> Error {
+        let column = field.map_or(String::new(), |field| format!(", column {}", field.name));
+        Error { message: format!("line {}{column}: {error}", self.line), ..error }
+    }
+
+    /// Returns the length of the next binary record if it is complete or known to be invalid.
+    fn binary_length(&self) -> Option<usize> {
+        let data = &self.buffer[self.start..];
+        let mut reader = Reader(data);
+        let values = match self.expects_header {
+            true => usize::from(BINARY_HEADER.starts_with(reader.bytes(SIGNATURE_BYTES, "").ok()?)),
+            false => Some(reader.int16("").ok()? as usize).filter(|it| *it == self.fields.len()).unwrap_or(0),
+        };
+        (0..values).try_for_each(|_| reader.value("").map(drop)).ok()?;
+        Some(data.len() - reader.0.len())
+    }
+
+    fn binary_row(&self, record: &[u8]) -> Result<Vec<Datum>> {
+        if self.expects_header && record.len() == SIGNATURE_BYTES {
+            return Err(malformed(
+                "the data does not start with the signature and flags of the binary format",
+            ));
+        } else if self.expects_header || self.has_ended {
+            return Ok(Vec::new());
+        }
+        let mut reader = Reader(record);
+        let (found, expected) = (reader.int16("row")?, self.fields.len());
+        if found as usize != expected {
+            return Err(self.locate(malformed(format!("expected {expected} fields, found {found}")), None));
+        }
+        self.fields.iter().map(|field| self.value(reader.value("row")?, field, Format::Binary)).collect()
+    }
+
+    fn value(&self, bytes: Option<&[u8]>, field: &Field, format: Format) -> Result<Datum> {
+        let Some(bytes) = bytes else { return Ok(Datum::Null) };
+        value::read(bytes, field.oid, format, &self.zone).map_err(|mut error| {
+            // Clients treat a protocol violation as a broken connection.
+            if error.code == code::PROTOCOL_VIOLATION {
+                error =
+                    Error::new(code::INVALID_BINARY, "the value has the wrong length for the column's type");
+            }
+            self.locate(error, Some(field))
+        })
+    }
+
+    /// Returns the length of the next line, including its line break, if it is complete.
+    fn line_length(&mut self, is_last: bool) -> Option<usize> {
+        let (data, is_csv) = (&self.buffer[self.start..], self.options.format == CopyFormat::Csv);
+        let (quote, escape) = (self.options.quote(), self.options.escape());
+        while let Some(&byte) = data.get(self.scanned) {
+            self.scanned += 1;
+            match byte {
+                b'\n' if !self.is_in_quotes => return Some(self.scanned),
+                b'\\' if !is_csv => self.scanned += 1,
+                _ if is_csv && byte == quote => self.is_in_quotes = !self.is_in_quotes,
+                _ if self.is_in_quotes && byte == escape => self.scanned += 1,
+                _ => {}
+            }
+        }
+        (is_last && !self.is_in_quotes).then_some(data.len())
+    }
+
+    /// Removes `last` from the end of a line, unless a backslash makes it part of the data.
+    fn strip_unescaped<'l>(&self, line: &'l [u8], last: u8) -> &'l [u8] {
+        let is_escaped = |rest: &[u8]| rest.iter().rev().take_while(|byte| **byte == b'\\').count() % 2 == 1;
+        line.strip_suffix(&[last])
+            .filter(|rest| self.options.format == CopyFormat::Csv || !is_escaped(rest))
+            .unwrap_or(line)
+    }
+
+    fn text_row(&self, line: &[u8]) -> Result<Vec<Datum>> {
+        // A skipped header is parsed too. If lines end with only a carriage return, it would hide all rows.
+        let skips_header = self.expects_header && !self.options.matches_header;
+        let (mut rest, mut row, mut text) = (Some(line).filter(|_| !self.has_ended), Vec::new(), Vec::new());
+        let mut fields = self.fields.iter();
+        while let Some(data) = rest {
+            text.clear();
+            let field = fields.next();
+            let (length, is_quoted) = self.unescape(data, &mut text).map_err(|it| self.locate(it, field))?;
+            rest = data.get(length + 1..);
+            let problem = match field {
+                _ if skips_header => continue,
+                None => "extra data after the last expected column".to_string(),
+                Some(_) if rest.is_none() && fields.len() > 0 => {
+                    format!("missing data for column {}", fields.as_slice()[0].name)
+                }
+                Some(field) if !self.expects_header => {
+                    let written = if is_quoted { &text } else { &data[..length] };
+                    let is_null = written == self.options.null() && field.is_null[usize::from(is_quoted)];
+                    row.push(self.value((!is_null).then_some(&text), field, Format::Text));
+                    continue;
+                }
+                Some(field) if text == field.name.as_bytes() => continue,
+                Some(field) => {
+                    format!(
+                        "expected {} in the header, found {:.80}",
+                        field.name,
+                        String::from_utf8_lossy(&text)
+                    )
+                }
+            };
+            return Err(self.locate(malformed(problem), None));
+        }
+        row.into_iter().collect()
+    }
+
+    /// Appends the value of the first field of `data` to `text`. Returns the field's length and whether it
+    /// has quotes.
+    fn unescape(&self, data: &[u8], text: &mut Vec<u8>) -> Result<(usize, bool)> {
+        let (is_csv, delimiter) = (self.options.format == CopyFormat::Csv, self.options.delimiter());
+        let (quote, escape) = (self.options.quote(), self.options.escape());
+        let (mut rest, mut is_in_quotes, mut is_quoted) = (data, false, false);
+        while let Some((&byte, after)) = rest.split_first().filter(|it| is_in_quotes || *it.0 != delimiter) {
+            rest = after;
+            match (byte, rest.first()) {
+                (b'\\', Some(b'.')) if !is_csv => {
+                    return Err(malformed("the end-of-data marker \\. must be alone on its line"));
+                }
+                (b'\\', _) if !is_csv => text.extend(backslash_sequence(&mut rest)),
+                (_, Some(next)) if is_in_quotes && byte == escape && [quote, escape].contains(next) => {
+                    text.extend(rest.split_off_first())
+                }
+                _ if is_csv && byte == quote => (is_in_quotes, is_quoted) = (!is_in_quotes, true),
+                (b'\r', _) if !is_in_quotes => {
+                    return Err(malformed(
+                        "unexpected carriage return; quote or escape it, and end lines with LF or CRLF",
+                    ));
+                }
+                _ => text.push(byte),
+            }
+        }
+        Ok((data.len() - rest.len(), is_quoted))
+    }
+}
+
+/// Consumes the rest of a backslash sequence, and returns the byte that it stands for.
+fn backslash_sequence(rest: &mut &[u8]) -> Option<u8> {
+    let (skipped, radix, digits_max) = match **rest {
+        [b'0'..=b'7', ..] => (0, 8, 3),
+        [b'x', digit, ..] if digit.is_ascii_hexdigit() => (1, 16, 2),
+        _ => {
+            let byte = *rest.split_off_first()?;
+            return Some(b"btnvfr".iter().position(|letter| *letter == byte).map_or(byte, |at| at as u8 + 8));
+        }
+    };
+    let digits = rest[skipped..].iter().take(digits_max).map_while(|byte| char::from(*byte).to_digit(radix));
+    let (count, number) = digits.fold((0, 0), |(count, number), digit| (count + 1, number * radix + digit));
+    *rest = &rest[skipped + count..];
+    Some(number as u8)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tokens::Tokens;
+    use proptest::{array::uniform2, collection::vec, option, prelude::*};
+    use tollgate_sql::SqlType;
+
+    const OPTIONS: [&str; 5] =
+        ["", "DELIMITER ',' NULL 'x'", "CSV", r"(FORMAT csv, ESCAPE '\', NULL 'N')", "BINARY"];
+
+    fn setup(options: &str) -> (CopyOptions, [Column; 2]) {
+        let options = CopyOptions::parse(&mut Tokens::new(options), true).unwrap();
+        (options, ["a", "b"].map(|name| Column::new(name, SqlType::Text)))
+    }
+
+    fn decode(options: &str, data: &[u8], piece: usize) -> Result<Vec<Vec<Datum>>> {
+        let (options, columns) = setup(options);
+        let (mut decoder, mut rows) = (Decoder::new(options, &columns, TimeZone::UTC)?, Vec::new());
+        for piece in data.chunks(piece).chain([&[][..]]) {
+            decoder.push(piece);
+            while let Some(row) = decoder.next_row(piece.is_empty())? {
+                rows.push(row);
+            }
+        }
+        Ok(rows)
+    }
+
+    proptest! {
+        #[test]
+        fn reads_the_output_of_copy_to(
+            rows in vec(uniform2(option::of("[Nä,.\"\\\\\t\r\n]{0,4}")), 0..4),
+            piece in 1..9_usize,
+        ) {
+            let rows = Vec::from_iter(rows.into_iter().map(|row| row.map(Datum::from).to_vec()));
+            for text in OPTIONS {
+                let (options, columns) = setup(text);
+                let mut data = if text == "BINARY" { BINARY_HEADER.to_vec() } else { Vec::new() };
+                rows.iter().for_each(|row| options.write_row(&mut data, row, &columns, &TimeZone::UTC));
+                prop_assert_eq!(decode(text, &data, piece), Ok(rows.clone()), "{}", text);
+            }
+        }
+
+        #[test]
+        fn outcome_does_not_depend_on_message_boundaries(data in "[\0\x02x7N,.\"\\\\\t\r\n]{0,12}") {
+            for text in OPTIONS {
+                let data = [if text == "BINARY" { BINARY_HEADER } else { &[] }, data.as_bytes()].concat();
+                prop_assert_eq!(decode(text, &data, 1), decode(text, &data, 100));
+            }
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Batches: many executions of prepared statements, or the rows of a bulk load, in one transaction.
+//!
+//! A client may need results before it has sent its whole batch. A *trial* provides them without holding a
+//! partition meanwhile: it runs the statements so far and rolls them back. The final run commits only if it
+//! reproduces the results that the client has seen.
+
+use super::{
+    Job, Reason, Request, Scope, SqlService, StatementResult, access, plan_within_budget, prove_leadership,
+    watch::Watch, write,
+};
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    sync::Arc,
+    time::Duration,
+};
+use tollgate_config::limits;
+use tollgate_node::{calls::slots::run_at_low_priority, security::Caller};
+use tollgate_sql::{
+    Datum, ErrorKind, PlanBudget, PlanContext, Random, Script, SqlError, SqlType, Statement, plan,
+};
+use tollgate_sys::clock;
+
+/// Number of syntax trees that are cached while a batch is planned.
+const CACHED_SCRIPTS_MAX: usize = 64;
+
+/// The approximate memory for a plan and its result, apart from expressions and rows.
+const STATEMENT_BYTES: usize = 1 << 10;
+
+/// The index of a statement, or a line number in a bulk load, and the parameter values.
+pub type BatchEntry = (usize, Vec<Datum>);
+
+/// The work of one transaction, which replaces the text of a [`Request`].
+pub struct Batch {
+    pub mode: BatchMode,
+    pub statements: Vec<BatchStatement>,
+    /// The entries in the front end's encoding, which is more compact than `Datum`s are.
+    pub chunks: Vec<Bytes>,
+    pub decode: fn(&[u8]) -> Vec<BatchEntry>,
+    /// Set from the first trial on.
+    pub trial: Option<Trial>,
+}
+
+/// The way a [`Batch`] runs.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BatchMode {
+    Commit,
+    /// Returns the results and rolls back.
+    Trial,
+    /// Inserts one row per entry with the only statement. Without entries, only checks that this is allowed.
+    Load,
+}
+
+/// A prepared query, INSERT, UPSERT, UPDATE, DELETE or TRUNCATE.
+pub struct BatchStatement {
+    pub text: String,
+    pub parameter_types: Vec<SqlType>,
+    /// The types of the result columns that the client expects.
+    pub column_types: Vec<SqlType>,
+}
+
+/// The inputs and results of earlier trials, which later runs must reproduce.
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub struct Trial {
+    now_us: i64,
+    seed: [u64; 2],
+    results: usize,
+    digest: u64,
+}
+
+impl Trial {
+    /// Fixes the time and the random numbers for all runs of a batch.
+    pub fn start() -> Trial {
+        let seed = [(); 2].map(|()| clock::entropy());
+        Trial { now_us: clock::wall_us(), seed, results: 0, digest: 0 }
+    }
+
+    pub(super) fn random(self) -> Random {
+        Random::new(u128::from(self.seed[0]) << 64 | u128::from(self.seed[1]))
+    }
+
+    /// Records the results that are sent to the client.
+    pub fn record(&mut self, results: &[StatementResult]) {
+        (self.results, self.digest) = (results.len(), digest(results));
+    }
+
+    /// Fails unless `results` starts with the recorded results.
+    pub(super) fn verify(&self, results: &[StatementResult]) -> Result<(), SqlError> {
+        if results.get(..self.results).map(digest) == Some(self.digest) {
+            return Ok(());
+        }
+        let message = "a concurrent transaction changed results that this batch has already returned; retry \
+                       the batch, or read its results only after it has ended";
+        Err(SqlError::new(ErrorKind::Conflict, message))
+    }
+}
+
+/// Hashes results regardless of the order of their rows, which a rollback can change.
+fn digest(results: &[StatementResult]) -> u64 {
+    let hasher = BuildHasherDefault::<DefaultHasher>::default();
+    let digests = results.iter().enumerate().map(|(position, result)| match result {
+        StatementResult::Rows { rows, .. } => {
+            rows.rows.iter().map(|row| hasher.hash_one((position, row))).fold(0, u64::wrapping_add)
+        }
+        StatementResult::Change { rows } => hasher.hash_one((position, rows)),
+        _ => 0,
+    });
+    digests.fold(0, u64::wrapping_add)
+}
+
+impl Batch {
+    fn entries(&self) -> impl Iterator<Item = BatchEntry> {
+        self.chunks.iter().flat_map(|chunk| (self.decode)(chunk))
+    }
+
+    /// Names the failed entry in `error`, if there are several.
+    pub(super) fn locate(&self, error: SqlError, position: usize) -> SqlError {
+        match self.mode != BatchMode::Load && self.entries().nth(1).is_some() {
+            true => error.within(format_args!("statement {} of the batch", position + 1)),
+            false => error,
+        }
+    }
+
+    /// Plans each entry with its values, so that it needs only the partitions of its keys.
+    fn plan(&self, context: PlanContext<'_>, budget: &PlanBudget) -> Result<Vec<Statement>, SqlError> {
+        let mut scripts = BTreeMap::new();
+        let mut plan_entry = |index: usize, values: Option<&[Datum]>| {
+            let BatchStatement { text, parameter_types, column_types } = &self.statements[index];
+            let unsupported = || SqlError::unsupported("this kind of statement in a batch");
+            if scripts.len() == CACHED_SCRIPTS_MAX {
+                scripts.clear();
+            }
+            let script = match scripts.entry(text) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => entry
+                    .insert(Script::parse_as(text, context.conventions, budget)?.ok_or_else(unsupported)?),
+            };
+            let plans = plan(script, &PlanContext { types: parameter_types, values, ..context })?;
+            let [statement] = <[Statement; 1]>::try_from(plans.statements).map_err(|_| unsupported())?;
+            if !statement.columns().unwrap_or_default().iter().map(|it| &it.sql_type).eq(column_types) {
+                let message =
+                    "the result columns have changed since the statement was prepared; prepare it again";
+                return Err(SqlError::new(ErrorKind::Unsupported, message));
+            }
+            write::check_no_system_view(&statement, context.catalog)?;
+            budget.hold(STATEMENT_BYTES).map(|()| statement)
+        };
+        if self.mode == BatchMode::Load {
+            return Ok(vec![plan_entry(0, None)?]);
+        }
+        let planned = self.entries().map(|(index, values)| plan_entry(index, Some(&values)));
+        planned.zip(0..).map(|(planned, at)| planned.map_err(|error| self.locate(error, at))).collect()
+    }
+}
+
+/// Plans a batch against the current schema and runs it.
+pub(super) async fn attempt(
+    service: &Arc<SqlService>,
+    caller: &Caller,
+    request: Arc<Request>,
+    batch: Arc<Batch>,
+) -> Result<Vec<StatementResult>, Reason> {
+    let (scope, planning) = (Scope::new(service, caller), (request.clone(), batch.clone(), caller.clone()));
+    let catalog = scope.catalog.clone();
+    let watch = Watch::new(service, &request, caller.clone());
+    let planned = plan_within_budget(service, watch.clone(), move |budget| {
+        let (request, batch, caller) = planning;
+        let statements = batch.plan(request.plan_context(&scope), budget)?;
+        Ok(access::check_transaction(&caller, &scope.catalog, &statements).map(|()| statements))
+    });
+    let (statements, _plan_memory) = planned.await?;
+    if statements.is_err() {
+        prove_leadership(service).await?;
+    }
+    let mut statements = statements??;
+    let job = Job {
+        service: service.clone(),
+        catalog,
+        watch: watch.after_planning(),
+        now_us: batch.trial.map_or_else(clock::wall_us, |trial| trial.now_us),
+    };
+    if batch.mode != BatchMode::Load {
+        return write::run(job, statements, request).await;
+    }
+    let Some(Statement::Write(insert)) = statements.pop().filter(|_| !batch.chunks.is_empty()) else {
+        return Ok(vec![StatementResult::Change { rows: 0 }]);
+    };
+    job.watch.exclude_wait(Duration::from_millis(limits::BULK_LOAD_EXTRA_MS));
+    let bytes_max = if service.cluster.is_some() {
+        limits::CLUSTER_BULK_LOAD_BYTES_MAX
+    } else {
+        limits::BULK_LOAD_BYTES_MAX
+    };
+    let encode = move || {
+        // The monitor owns the reservation for the encoded rows.
+        let mut monitor = job.monitor();
+        let load = insert.into_bulk_load(
+            batch.entries(),
+            bytes_max,
+            &job.catalog,
+            &mut job.environment(&mut monitor),
+        );
+        (load, monitor, job)
+    };
+    let (load, _row_memory, job) = service.slots.clone().run(move || run_at_low_priority(encode)).await??;
+    write::run(job, vec![Statement::Write(load?)], request).await
+}

@@ -1,0 +1,267 @@
+//! The CALL statement. It evaluates its arguments and then submits an ordinary procedure call, so it needs
+//! permission to call the procedure rather than permission to run SQL.
+
+use super::{
+    Description, Reason, Request, SqlService, StatementResult, plan_within_budget, prove_leadership,
+    watch::Watch,
+};
+use parking_lot::Mutex;
+use std::{sync::Arc, time::Duration};
+use tollgate_config::limits;
+use tollgate_engine::failure::{Failure, FailureKind};
+use tollgate_node::{
+    calls::{CallError, router::AdmissionError, single::SingleCall},
+    security::Caller,
+};
+use tollgate_procedures::{
+    Procedure,
+    plpgsql::{self, Diagnostic, ParameterMode},
+};
+use tollgate_registry::registry::ProcedureId;
+use tollgate_schema::{
+    catalog::Catalog,
+    codec::{CodecError, ParamWriter, code, response::Response, status::Status},
+    lexer::Lexer,
+    types::Type,
+};
+use tollgate_sql::{
+    CallParameter, CallPlan, Column, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext,
+    ProcedureCall, ResultSet, Script, SqlError, SqlType,
+};
+use tollgate_sys::{clock, offload};
+
+/// The limit on the total size of the evaluated arguments, which can be far larger than the statement.
+const ARGUMENT_BYTES_MAX: usize = 16 << 20;
+
+/// The end of the error message for a read-only request that calls a writing procedure.
+pub const CALL_WRITES: &str = "writes, but this request is read-only";
+
+/// The notices that a called procedure has raised. Clones share them.
+pub type Notices = Arc<Mutex<Vec<Diagnostic>>>;
+
+pub(super) fn is_call(text: &str) -> bool {
+    Lexer::new(text).next().is_some_and(|first| first.is("CALL"))
+}
+
+/// Returns the placeholder types, and the columns of the procedure's last result set if they are known.
+pub(super) async fn describe(
+    service: &Arc<SqlService>,
+    caller: &Caller,
+    request: Request,
+) -> Result<Description, Reason> {
+    with_plan(service, caller, Arc::new(request), false, |_, procedure, plan| {
+        let columns = match &procedure.signature {
+            Some(signature) if signature.output.is_empty() => {
+                signature.result_sets.last().cloned().unwrap_or_default()
+            }
+            Some(signature) => signature.output.clone(),
+            None => procedure.result_columns.iter().map(|(name, it)| column(procedure, name, *it)).collect(),
+        };
+        let columns = Some(columns).filter(|columns| !columns.is_empty());
+        Ok(Description { parameters: plan.placeholders, columns, ..Description::default() })
+    })
+    .await
+}
+
+/// Calls the procedure, and returns its result sets.
+pub(super) async fn run(
+    service: &Arc<SqlService>,
+    caller: &Caller,
+    request: Request,
+) -> Result<Vec<StatementResult>, Reason> {
+    let request = Arc::new(request);
+    let watch = Watch::new(service, &request, caller.clone());
+    let mut monitor = watch.monitor(service.memory_pool.reservation());
+    let bind = move |id, procedure: &Arc<Procedure>, plan: CallPlan| {
+        let environment = &mut Environment {
+            parameters: &[],
+            now_us: clock::wall_us(),
+            random: super::random(),
+            clock: Some(&super::CLOCK),
+            ring: None,
+            memory_bytes: limits::QUERY_BYTES_MAX,
+            watch: &mut monitor,
+        };
+        let row = plan.arguments.execute(Partitions::Stores(&[]), environment, 1)?.rows.remove(0);
+        Ok((id, procedure.clone(), encode(procedure, plan.positions, row)?))
+    };
+    let (id, procedure, parameters) = with_plan(service, caller, request.clone(), true, bind).await?;
+    watch.check()?;
+    let call = SingleCall { procedure: id, parameters, destination: None, identity: None };
+    let pending = call.submit(&service.router, &service.latency).await.map_err(rejection)?;
+    let reply = pending.reply().await;
+    if !procedure.read_only {
+        service.views.invalidate();
+    }
+    if let Err(CallError::Failed(Failure { exception: Some(exception), .. })) = &reply {
+        request.notices.lock().clone_from(&exception.notices);
+    }
+    let frame = reply?.frame;
+    let results =
+        offload::if_large(frame.len(), async { results(service, &procedure, &frame, &request.notices) });
+    results.await.map_err(|error| {
+        let text = format!("the call has committed, but its result cannot be returned: {error}");
+        CallError::Failed(Failure::new(FailureKind::OutcomeUnknown, text)).into()
+    })
+}
+
+/// Resolves, authorizes and plans the call off the network thread, and passes the plan to `finish` there.
+async fn with_plan<T: Send + 'static>(
+    service: &Arc<SqlService>,
+    caller: &Caller,
+    request: Arc<Request>,
+    will_run: bool,
+    finish: impl FnOnce(ProcedureId, &Arc<Procedure>, CallPlan) -> Result<T, SqlError> + Send + 'static,
+) -> Result<T, Reason> {
+    let watch = Watch::new(service, &request, caller.clone());
+    let (router, caller) = (service.router.clone(), caller.clone());
+    let plan = move |budget: &PlanBudget| -> Result<T, Reason> {
+        let script = Script::parse_as(&request.text, request.conventions, budget)?.expect("CALL is not DDL");
+        let call = ProcedureCall::new(&script)?;
+        let (id, registry) = (router.admit(&call.name()).map_err(rejection)?, router.registry());
+        let procedure = &registry.get(id).procedure;
+        let is_rejected = will_run && request.is_read_only && !procedure.read_only;
+        // The check also writes to the audit log, which must not report a call that will not run.
+        if will_run && !is_rejected || !caller.privileges().may_call(registry.catalog(), registry.get(id)) {
+            caller.check_call(&registry, id)?;
+        }
+        if is_rejected {
+            return Err(SqlError::coded("25006", format!("{} {CALL_WRITES}", procedure.name)).into());
+        }
+        // Arguments cannot read tables, and the caller may lack permission to learn their names.
+        let no_tables = Catalog::default();
+        let context = PlanContext {
+            conventions: request.conventions,
+            has_native_types: request.has_native_types,
+            time_zone: &request.time_zone,
+            types: &request.types,
+            values: will_run.then_some(&request.values[..]),
+            ..PlanContext::new(&no_tables)
+        };
+        Ok(finish(id, procedure, call.plan(&parameters(procedure), &context)?)?)
+    };
+    let outcome = plan_within_budget(service, watch, move |budget| Ok(plan(budget))).await?.0?;
+    if outcome.is_err() {
+        prove_leadership(service).await?;
+    }
+    outcome
+}
+
+/// Reports the caller's mistakes as SQL errors. The other rejections are temporary.
+fn rejection(error: AdmissionError) -> Reason {
+    let kind = match error {
+        AdmissionError::UnknownProcedure { .. } | AdmissionError::DeclaredOnly(_) => {
+            ErrorKind::UnknownFunction
+        }
+        AdmissionError::Parameter(_) => ErrorKind::Value,
+        AdmissionError::NeedsDestination(_) => ErrorKind::Unsupported,
+        _ => return CallError::from(error).into(),
+    };
+    SqlError::new(kind, error.to_string()).into()
+}
+
+/// Returns the parameters of CALL. As in PostgreSQL, they include the OUT parameters.
+fn parameters(procedure: &Procedure) -> Vec<CallParameter> {
+    let parameter =
+        |name: &str, sql_type, is_optional| CallParameter { name: name.to_string(), sql_type, is_optional };
+    match &procedure.signature {
+        Some(signature) => Vec::from_iter(
+            signature
+                .parameters
+                .iter()
+                .map(|it| parameter(&it.name, it.sql_type, it.has_default || it.mode == ParameterMode::Out)),
+        ),
+        None => procedure
+            .parameters
+            .iter()
+            .map(|it| parameter(&it.name, it.column_type.into(), it.omittable))
+            .collect(),
+    }
+}
+
+fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> Result<Vec<u8>, SqlError> {
+    if values.iter().map(Datum::bytes).sum::<usize>() > ARGUMENT_BYTES_MAX {
+        let message = format!("the arguments exceed {} MiB; split the call", ARGUMENT_BYTES_MAX >> 20);
+        return Err(SqlError::new(ErrorKind::Limit, message));
+    }
+    let mut arguments = vec![None; parameters(procedure).len()];
+    positions.into_iter().zip(values).for_each(|(position, value)| arguments[position] = Some(value));
+    if let Some(signature) = &procedure.signature {
+        let inputs =
+            arguments.into_iter().zip(&signature.parameters).filter(|(_, it)| it.mode != ParameterMode::Out);
+        return plpgsql::encode_call(signature, &Vec::from_iter(inputs.map(|(argument, _)| argument)));
+    }
+    let mut bytes = Vec::new();
+    let mut writer = ParamWriter::new(&mut bytes);
+    for argument in arguments {
+        match argument {
+            None => writer.put_omitted(),
+            // The binary encoding would turn these into NULL or round them. Strings are range-checked.
+            Some(Datum::Integer(i64::MIN)) => writer.put_str(&i64::MIN.to_string()),
+            Some(Datum::Decimal(number)) => writer.put_str(&number.to_string()),
+            Some(datum) => writer.put_value(&datum.to_value()),
+        };
+    }
+    writer.finish();
+    Ok(bytes)
+}
+
+/// Returns a result column. An unnamed one is named after the procedure.
+fn column(procedure: &Procedure, name: &str, column_type: Type) -> Column {
+    Column::new(
+        if name.is_empty() { &procedure.name } else { name }.to_lowercase(),
+        SqlType::from(column_type),
+    )
+}
+
+/// Decodes a response frame, after reserving the memory for its rows.
+fn results(
+    service: &SqlService,
+    procedure: &Procedure,
+    frame: &[u8],
+    notices: &Notices,
+) -> anyhow::Result<Vec<StatementResult>> {
+    let response = Response::from_frame(frame)?;
+    anyhow::ensure!(response.status == Status::Success, "the reply was too large to keep for a retry");
+    let cells = response.tables.iter().flatten().map(|table| table.row_count() * (table.column_count() + 1));
+    let mut memory = service.memory_pool.reservation();
+    memory.try_resize(frame.len() + cells.sum::<usize>() * size_of::<Datum>())?;
+    let (sets, raised) = match procedure.signature {
+        Some(_) => plpgsql::decode_reply(&response)?,
+        None => (decode_tables(procedure, &response)?, Vec::new()),
+    };
+    *notices.lock() = raised;
+    let reservations = Vec::from_iter((1..sets.len()).map(|_| service.memory_pool.reservation()));
+    // The last result is freed last, so it holds the whole reservation.
+    let results = sets.into_iter().zip(reservations.into_iter().chain([memory]));
+    let is_write = !procedure.read_only;
+    Ok(results
+        .map(|(rows, memory)| StatementResult::Rows { rows, age: Duration::ZERO, is_write, memory })
+        .collect())
+}
+
+fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<ResultSet>, CodecError> {
+    let mut sets = Vec::new();
+    for table in response.tables.iter() {
+        let table = table?;
+        // The table has only physical types, which do not include BOOLEAN and UUID.
+        let declared = procedure.result_types.get(sets.len()).cloned();
+        let declared = declared.unwrap_or_else(|| procedure.result_columns.iter().map(|it| it.1).collect());
+        let (mut columns, mut types) = (Vec::new(), Vec::new());
+        for (position, (name, physical)) in table.columns().enumerate() {
+            let declared = declared.get(position).copied().filter(|it| code::of(*it) == physical);
+            types.push(declared.or(code::to_type(physical)).expect("procedures return column types"));
+            columns.push(column(procedure, name, types[position]));
+        }
+        let rows = table.rows().map(|row| {
+            Ok(row?
+                .to_values()?
+                .iter()
+                .zip(&types)
+                .map(|(value, it)| Datum::from_column(value, *it))
+                .collect())
+        });
+        sets.push(ResultSet { columns, rows: rows.collect::<Result<_, CodecError>>()? });
+    }
+    Ok(sets)
+}
