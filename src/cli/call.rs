@@ -2,7 +2,7 @@
 
 use super::{
     node::VoltPort,
-    output::{print_error, print_json, print_line, table_json, table_text},
+    output::{print_error, print_json, print_line, print_notices, table_json, table_text},
 };
 use anyhow::{Result, bail};
 use clap::Args;
@@ -50,6 +50,7 @@ impl Call {
             convert(&catalog::procedure(&mut connection, &self.procedure)?, &self.arguments)?
         };
         let response = connection.call(&self.procedure, &values)?;
+        print_notices(&response.notices);
         self.print(&response)?;
         if response.is_success() {
             return Ok(ExitCode::SUCCESS);
@@ -85,7 +86,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
     let parameters = &procedure.parameters;
     // The server decides which trailing columns can be omitted.
     let is_row = [".insert", ".upsert"].iter().any(|end| procedure.name.ends_with(end));
-    if texts.len() > parameters.len() || texts.len() < parameters.len() && !is_row {
+    if texts.len() > parameters.len() || texts.len() + procedure.optional < parameters.len() && !is_row {
         let usage: Vec<String> =
             parameters.iter().map(|p| format!("{} {}", p.name, p.declared_type)).collect();
         bail!(
@@ -100,6 +101,7 @@ fn convert(procedure: &DeclaredProcedure, texts: &[String]) -> Result<Vec<Value>
         text if is_null(text) => Ok(Value::Null),
         // An integer timestamp is in microseconds, as in the other APIs.
         text if parameter.declared_type == Type::Timestamp
+            && !parameter.has_postgres_input
             && let Ok(micros) = text.parse() =>
         {
             Ok(Value::BigInt(micros))
@@ -127,10 +129,17 @@ mod tests {
     fn arguments_take_the_declared_types() {
         let parameter = |name: &str, declared_type| {
             let name = name.to_string();
-            DeclaredField { name, declared_type, default: None, default_now: false }
+            DeclaredField {
+                name,
+                declared_type,
+                default: None,
+                default_now: false,
+                has_postgres_input: false,
+            }
         };
         let procedure = DeclaredProcedure {
             name: "P".to_string(),
+            optional: 0,
             parameters: vec![parameter("count", Type::TinyInt), parameter("since", Type::Timestamp)],
         };
         let texts = |texts: &[&str]| texts.iter().map(|t| t.to_string()).collect::<Vec<_>>();

@@ -70,6 +70,11 @@ pub(super) fn print_error(error: &str) {
     let _ = logging::Stderr.write_all(format!("error: {}\n", lines.join("\n  ")).as_bytes());
 }
 
+/// Prints the notices of a procedure to standard error.
+pub(super) fn print_notices(notices: &[String]) {
+    notices.iter().for_each(|notice| eprintln!("{}", sanitized(notice)));
+}
+
 /// Prints a warning to standard error.
 pub(super) fn print_warning(warning: &str) {
     eprintln!("warning: {}", sanitized(warning));

@@ -149,7 +149,7 @@ impl Services {
             growth: Default::default(),
             started_ms: core.identity.started_ms,
         });
-        let sql = Arc::new(sql_service(core, change_control.clone()));
+        let sql = Arc::new(sql_service(core, change_control.clone(), latency.clone()));
         let rules = Arc::new(RulesService {
             disk_tier,
             config: core.config.clone(),
@@ -196,8 +196,9 @@ impl Services {
     }
 }
 
-fn sql_service(core: &Core, change_control: ChangeControl) -> SqlService {
+fn sql_service(core: &Core, change_control: ChangeControl, latency: Arc<Latency>) -> SqlService {
     SqlService {
+        latency,
         router: core.router.clone(),
         executors: core.executors.clone(),
         cluster: core.cluster.clone(),
@@ -207,6 +208,7 @@ fn sql_service(core: &Core, change_control: ChangeControl) -> SqlService {
         change_control,
         slots: Slots::new(),
         plan_slots: Slots::new(),
+        timeout_max_ms: core.config.limits.sql_timeout_ms,
         views: Arc::default(),
     }
 }

@@ -161,7 +161,7 @@ impl Runner {
                         self.scheduler.change_control.requires_four_eyes(),
                     );
                     if let Err(error) =
-                        self.scheduler.schema_changes.apply_ddl(&ddl, four_eyes, |_, _| Ok(())).await
+                        self.scheduler.schema_changes.apply_ddl((&ddl).into(), four_eyes, |_, _| Ok(())).await
                     {
                         tracing::warn!("task {name} could not be disabled and will run again: {error}");
                         sleep(RETRY_DELAY).await;

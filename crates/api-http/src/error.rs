@@ -32,6 +32,8 @@ pub(crate) struct ApiError {
     pub(crate) parameter: Option<String>,
     /// The position of the error in the SQL text.
     pub(crate) position: Option<Position>,
+    /// The SQLSTATE of an error in a PL/pgSQL procedure.
+    pub(crate) sqlstate: Option<Box<str>>,
     /// The `Retry-After` value in seconds, if the error is transient.
     pub(crate) retry_after_s: Option<u64>,
 }
@@ -44,6 +46,7 @@ impl ApiError {
             message: message.into(),
             parameter: None,
             position: None,
+            sqlstate: None,
             retry_after_s: None,
         }
     }
@@ -86,7 +89,8 @@ impl ApiError {
 
 impl From<Failure> for ApiError {
     fn from(failure: Failure) -> ApiError {
-        let Failure { kind, parameter, text } = failure;
+        let Failure { kind, parameter, text, exception } = failure;
+        let sqlstate = exception.map(|exception| exception.error.sqlstate.into());
         let parameter = parameter.map(|parameter| parameter.name);
         let (status, code) = match kind {
             FailureKind::Aborted => (StatusCode::CONFLICT, "aborted"),
@@ -102,7 +106,7 @@ impl From<Failure> for ApiError {
                 return ApiError { parameter: Some("Idempotency-Key".to_string()), ..error };
             }
         };
-        ApiError { parameter, ..ApiError::new(status, code, text) }
+        ApiError { parameter, sqlstate, ..ApiError::new(status, code, text) }
     }
 }
 
@@ -223,13 +227,17 @@ struct ErrorDetails<'a> {
     line: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     column: Option<u32>,
+    /// The SQLSTATE of an error in a PL/pgSQL procedure.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sqlstate: Option<&'a str>,
 }
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
-        let parameter = self.parameter.as_deref();
-        let details = ErrorDetails { code: self.code, message: &self.message, parameter, line, column };
+        let (parameter, sqlstate) = (self.parameter.as_deref(), self.sqlstate.as_deref());
+        let details =
+            ErrorDetails { code: self.code, message: &self.message, parameter, line, column, sqlstate };
         let mut response = (self.status, axum::Json(ErrorResponse { error: details })).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));

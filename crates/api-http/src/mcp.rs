@@ -238,7 +238,7 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
 async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -> Result<Value, String> {
     let mut statements: Statements = parse_arguments(arguments)?;
     (statements.read_only, statements.allow_stale) = (true, true);
-    let results = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?;
+    let results = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?.0;
     // Dropping a large result set would block the network thread.
     let shorten = move || match <[StatementResult; 1]>::try_from(results) {
         Ok([StatementResult::Rows { rows, .. }]) => Ok(truncated_result(rows)),

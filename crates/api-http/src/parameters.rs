@@ -95,15 +95,20 @@ impl<'a> RawParameters<'a> {
             RawParameters::Named(supplied) => by_name(procedure, supplied)?,
         };
         let mut writer = ParamWriter::new(out);
+        let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
         for (parameter, raw) in procedure.parameters.iter().zip(values) {
+            let input = inputs.next();
             let value = match raw {
                 None if parameter.omittable => {
                     writer.put_omitted();
                     continue;
                 }
                 None => Value::Null,
-                Some(raw) => json::value_of(raw.get(), parameter.column_type)
-                    .map_err(|reason| ApiError::parameter(&parameter.name, reason))?,
+                Some(raw) => match input {
+                    Some(input) => tollgate_procedures::plpgsql::json_argument(raw.get(), input.sql_type),
+                    None => json::value_of(raw.get(), parameter.column_type),
+                }
+                .map_err(|reason| ApiError::parameter(&parameter.name, reason))?,
             };
             if value == Value::Null && !parameter.nullable {
                 return Err(ApiError::parameter(&parameter.name, "must not be null"));
@@ -157,7 +162,7 @@ fn by_name<'a>(
         }
     }
     for (parameter, value) in procedure.parameters.iter().zip(&values) {
-        if value.is_none() && !is_optional(parameter) {
+        if value.is_none() && !is_optional(procedure, parameter) {
             return Err(ApiError::parameter(&parameter.name, "is missing"));
         }
     }
@@ -165,9 +170,9 @@ fn by_name<'a>(
 }
 
 /// Returns whether a named parameter can be omitted. It then becomes NULL, except that a table's default
-/// procedures apply their own defaults.
-pub(crate) fn is_optional(parameter: &Parameter) -> bool {
-    parameter.nullable || parameter.omittable
+/// procedures apply their own defaults. A parameter of a PL/pgSQL procedure needs a default.
+pub(crate) fn is_optional(procedure: &Procedure, parameter: &Parameter) -> bool {
+    parameter.omittable || parameter.nullable && procedure.signature.is_none()
 }
 
 /// The members of a JSON object in source order, including duplicates.

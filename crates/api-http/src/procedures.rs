@@ -7,7 +7,7 @@ use crate::{
     call::{self, to_json},
     error::ApiError,
     parameters::{ProcedureCall, RawParameters},
-    results::ProcedureResult,
+    results::{ProcedureResult, described_types},
 };
 use axum::{
     body::Body,
@@ -69,9 +69,11 @@ pub(crate) async fn call(
     let reply = call::run(&context, SingleCall { procedure, parameters, destination, identity }).await?;
     let is_replayed = reply.is_replayed;
     let types = context.router.registry().get(procedure).procedure.result_types.clone();
-    let json =
-        reply.encode_with(move |reply| to_json(&ProcedureResult::new(&reply.success()?, &types))).await?;
-    let mut response = json_response(StatusCode::OK, json)?;
+    let json = reply.encode_with(move |reply| {
+        let response = reply.success()?;
+        to_json(&ProcedureResult::new(&response, &described_types(&response).unwrap_or(types)))
+    });
+    let mut response = json_response(StatusCode::OK, json.await?)?;
     if is_replayed {
         response.headers_mut().insert(IDEMPOTENT_REPLAYED, HeaderValue::from_static("true"));
     }

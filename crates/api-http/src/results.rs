@@ -11,7 +11,7 @@ use tollgate_casework::explanation::json_of;
 use tollgate_schema::{
     codec::{
         CodecError, RawParam, RowReader, TableReader, code,
-        response::{APP_STATUS_NOT_SET, Response, Tables},
+        response::{self, APP_STATUS_NOT_SET, Response, Tables},
     },
     mask::Mask,
     types::Type,
@@ -26,8 +26,9 @@ pub(crate) struct ProcedureResult<'a> {
     /// The status code that the procedure set, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     app_status: Option<i8>,
+    /// The messages of `RAISE NOTICE`, `INFO` and `WARNING`, each with `severity`, `sqlstate` and `message`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    app_status_text: Option<&'a str>,
+    notices: Option<Vec<serde_json::Value>>,
     #[schema(value_type = Vec<ResultTable<'a>>)]
     results: TypedTables<'a>,
 }
@@ -35,13 +36,26 @@ pub(crate) struct ProcedureResult<'a> {
 impl<'a> ProcedureResult<'a> {
     /// `types` are the procedure's result types, if it declares them.
     pub(crate) fn new(response: &Response<'a>, types: &'a [Vec<Type>]) -> ProcedureResult<'a> {
+        let notices = response::notices(response.app_status_text.unwrap_or_default());
+        let notices = Vec::from_iter(notices.filter_map(|notice| serde_json::from_str(notice).ok()));
         ProcedureResult {
             status: "ok",
             app_status: Some(response.app_status).filter(|status| *status != APP_STATUS_NOT_SET),
-            app_status_text: response.app_status_text,
+            notices: (!notices.is_empty()).then_some(notices),
             results: TypedTables(response.tables, types),
         }
     }
+}
+
+/// Returns the column types of a response that describes its own tables.
+pub(crate) fn described_types(response: &Response<'_>) -> Option<Vec<Vec<Type>>> {
+    let text = response.app_status_text?;
+    let physical = |table: TableReader<'_>| table.columns().filter_map(|(_, it)| code::to_type(it)).collect();
+    let mut types: Vec<Vec<Type>> = response.tables.iter().flatten().map(physical).collect();
+    for (name, table, column) in response::typed_columns(text) {
+        *types.get_mut(table)?.get_mut(column)? = if name == "UUID" { Type::Uuid } else { Type::Boolean };
+    }
+    Some(types)
 }
 
 /// A JSON array of tables, each of which is converted to `T` as it is serialized.

@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 use std::{io, pin::pin, sync::Arc, time::Duration};
 use tollgate_formats::{
-    columnar::{ColumnarFormat, write_result_set},
+    columnar::{ColumnarError, ColumnarFormat, write_result_set},
     result_text::{JsonResult, TimeFormat, csv},
 };
 use tollgate_node::{
@@ -30,7 +30,9 @@ use tollgate_node::{
     security::Caller,
 };
 use tollgate_schema::value::Decimal;
-use tollgate_services::sql::{self, Cancellation, Reason, Request, StatementError, StatementResult};
+use tollgate_services::sql::{
+    self, Cancellation, Diagnostic, Reason, Request, StatementError, StatementResult,
+};
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
 use utoipa::{IntoParams, ToSchema};
 
@@ -146,22 +148,24 @@ pub(crate) async fn handle(
         return Err(ApiError::parameter("Idempotency-Key", reason));
     }
     let format = format.map_or_else(|| ResponseFormat::from_accept(&headers), Ok)?;
-    let statement_results = run(&context, &caller, statements, max_age).await?;
-    let (mut age_ms, mut row_count, mut has_written) = (0, 0, false);
+    let (statement_results, notices) = run(&context, &caller, statements, max_age).await?;
+    // Only a CALL can have no results, and it may have written.
+    let (mut age_ms, mut row_count, mut has_written) = (0, 0, statement_results.is_empty());
     for result in &statement_results {
         match result {
-            StatementResult::Rows { rows, age, .. } => {
+            StatementResult::Rows { rows, age, is_write, .. } => {
+                has_written |= is_write;
                 age_ms = age_ms.max(age.as_millis() as u64);
                 row_count += rows.rows.len();
             }
-            StatementResult::Change { .. } | StatementResult::SchemaChange => has_written = true,
+            StatementResult::Change { .. } | StatementResult::SchemaChange { .. } => has_written = true,
         }
     }
     budget::set_read_only(!has_written);
     let buffer = ResponseBuffer::new();
     let (sender, bytes) = tokio::sync::oneshot::channel();
     // Send the response before freeing the rows. Sending fails only if the client has disconnected.
-    let work = move || drop(sender.send(buffer.fill(|out| encode(&statement_results, format, age_ms, out))));
+    let work = move || drop(sender.send(response_body(buffer, &statement_results, &notices, format, age_ms)));
     tokio::task::spawn_blocking(
         move || if row_count < MANY_ROWS { work() } else { drop(run_at_low_priority(work)) },
     );
@@ -190,13 +194,13 @@ pub(crate) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, 
     statements.await
 }
 
-/// Converts the parameters and runs the statements with the caller's permissions.
+/// Converts the parameters and runs the statements with the caller's permissions. Also returns any notices.
 pub(crate) async fn run(
     context: &Arc<HttpContext>,
     caller: &Caller,
     statements: Statements,
     max_age: MaxAge,
-) -> Result<Vec<StatementResult>, ApiError> {
+) -> Result<(Vec<StatementResult>, Vec<Diagnostic>), ApiError> {
     let Statements { sql, parameters, read_only, allow_stale, timeout_ms, conventions } = statements;
     let value = |(position, json): (usize, &Json)| {
         let datum = match json {
@@ -212,6 +216,7 @@ pub(crate) async fn run(
             Some(SqlConventions::VoltDb) => Conventions::VoltDb,
             Some(SqlConventions::PostgreSql) | None => Conventions::PostgreSql,
         },
+        has_native_types: !matches!(conventions, Some(SqlConventions::VoltDb)),
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
         copy: max_age.copy,
@@ -221,8 +226,33 @@ pub(crate) async fn run(
         rows_max: usize::MAX,
         ..Request::new(sql)
     };
-    let cancellation = request.cancellation.clone();
-    Ok(cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?)
+    let (cancellation, notices) = (request.cancellation.clone(), request.notices.clone());
+    let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
+    for result in &mut results {
+        if let StatementResult::Rows { rows, .. } = result
+            && rows.columns.iter().any(|column| column.sql_type.array() == SqlType::Decimal.array())
+        {
+            let bytes = rows.rows.len() * rows.columns.len() * size_of::<Datum>();
+            tollgate_sys::offload::if_large(bytes, async {
+                rows.rows.iter_mut().flatten().for_each(pad_decimal)
+            })
+            .await;
+        }
+    }
+    Ok((results, std::mem::take(&mut *notices.lock())))
+}
+
+/// Gives a DECIMAL the 12 decimal places that it has throughout the HTTP API.
+fn pad_decimal(datum: &mut Datum) {
+    match datum {
+        Datum::Decimal(number) if let Some(decimal) = number.to_decimal() => {
+            *number = tollgate_sql::Numeric::new(decimal.0, 12);
+        }
+        Datum::Array(elements) if elements.iter().any(|element| matches!(element, Datum::Decimal(_))) => {
+            Arc::make_mut(elements).iter_mut().for_each(pad_decimal);
+        }
+        _ => {}
+    }
 }
 
 /// Converts a JSON scalar. As with SQL literals, a fractional number becomes a DECIMAL if that is lossless,
@@ -236,7 +266,7 @@ fn datum_of(json: &Json) -> Option<Datum> {
             let float = number.as_f64()?;
             let text = if number.is_u64() { number.to_string() } else { float.to_string() };
             let is_exact = |decimal: &Decimal| decimal.to_string().parse() == Ok(float);
-            Some(text.parse().ok().filter(is_exact).map_or(Datum::Float(float), Datum::Decimal))
+            Some(text.parse().ok().filter(is_exact).map_or(Datum::Float(float), Datum::from))
         })?,
         Json::Array(_) | Json::Object(_) => return None,
     })
@@ -250,6 +280,10 @@ struct SqlResponse<'a> {
     age_ms: u64,
     /// One result per statement.
     results: Vec<SqlResult<'a>>,
+    /// The messages that a called procedure raised, each with `severity`, `sqlstate` and `message`.
+    #[schema(value_type = Option<Vec<serde_json::Value>>)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    notices: Option<&'a [Diagnostic]>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -269,12 +303,35 @@ struct SqlRowChange {
 #[derive(Serialize, ToSchema)]
 struct SqlSchemaChange {
     changed_schema: bool,
+    /// Notes about the DDL, such as a view that is not materialized. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
+}
+
+/// Encodes the results. A value that the requested format cannot hold is a client error.
+fn response_body(
+    buffer: ResponseBuffer,
+    results: &[StatementResult],
+    notices: &[Diagnostic],
+    format: ResponseFormat,
+    age_ms: u64,
+) -> Result<Vec<u8>, ApiError> {
+    let mut rejection = None;
+    let body = buffer.fill(|out| {
+        encode(results, notices, format, age_ms, out).inspect_err(|error| {
+            if let Some(ColumnarError::Column { .. }) = error.get_ref().and_then(|it| it.downcast_ref()) {
+                rejection = Some(ApiError::parameter("sql", error.to_string()));
+            }
+        })
+    });
+    rejection.map_or(body, Err)
 }
 
 /// Encodes the results. JSON includes every statement. The other formats hold a single table, so they include
 /// only the last.
 fn encode(
     statement_results: &[StatementResult],
+    notices: &[Diagnostic],
     format: ResponseFormat,
     age_ms: u64,
     out: &mut ResponseBuffer,
@@ -286,7 +343,7 @@ fn encode(
     let last = match statement_results.last() {
         Some(StatementResult::Rows { rows, .. }) => rows,
         Some(StatementResult::Change { rows, .. }) => &count(*rows),
-        Some(StatementResult::SchemaChange) | None => &count(0),
+        Some(StatementResult::SchemaChange { .. }) | None => &count(0),
     };
     let columnar = |format, out| write_result_set(format, last, out).map(drop).map_err(io::Error::other);
     match format {
@@ -298,11 +355,13 @@ fn encode(
                 StatementResult::Change { rows, .. } => {
                     SqlResult::Change(SqlRowChange { changed_rows: *rows })
                 }
-                StatementResult::SchemaChange => {
-                    SqlResult::SchemaChange(SqlSchemaChange { changed_schema: true })
-                }
+                StatementResult::SchemaChange { warnings } => SqlResult::SchemaChange(SqlSchemaChange {
+                    changed_schema: true,
+                    warnings: warnings.clone(),
+                }),
             });
-            Ok(serde_json::to_writer(out, &SqlResponse { status: "ok", age_ms, results: results.collect() })?)
+            let (results, notices) = (results.collect(), (!notices.is_empty()).then_some(notices));
+            Ok(serde_json::to_writer(out, &SqlResponse { status: "ok", age_ms, results, notices })?)
         }
         ResponseFormat::Csv => csv(last, out),
         ResponseFormat::Arrow => columnar(ColumnarFormat::Arrow, out),

@@ -1,5 +1,6 @@
 //! Converts produced records to procedure calls. Each record is decoded and routed by its partitioning
-//! parameter, regardless of the topic partition that the producer chose.
+//! parameter, regardless of the topic partition that the producer chose. Without such a parameter, it belongs
+//! to the partition that stores the topic partition.
 
 use crate::{
     broker::KafkaBroker,
@@ -26,7 +27,7 @@ use tollgate_protocol::kafka::{
     messages::ErrorCode,
     records::{Batch, Records},
 };
-use tollgate_registry::registry::RegisteredProcedure;
+use tollgate_registry::Registry;
 use tollgate_rules::{
     OnError, Policy,
     formats::{
@@ -141,7 +142,7 @@ impl Inbound<'_> {
         let (context, home) = (&self.broker.context, self.broker.data_partition(self.part));
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
-        let reader = RecordReader::new(&context.router, self.procedure, &self.decoder, registered)?;
+        let reader = RecordReader::new(&context.router, self.procedure, &self.decoder, &registry, home)?;
         let mut batches =
             IngestBatches::new(self.head(home), registered.procedure.kind, context.config.partitions);
         let unknown_schemas = self.distribute(&reader, &mut batches, calls.record_count(), budget).await?;
@@ -274,6 +275,10 @@ impl Inbound<'_> {
 struct RecordReader<'a> {
     router: &'a CallRouter,
     procedure: &'a Procedure,
+    /// The position of the policy's partitioning parameter, or of the one in `PARTITION ON`.
+    key_parameter: Option<usize>,
+    /// The partition that stores the topic partition.
+    home: PartitionId,
     decoder: &'a Decoder,
     /// The version of the policy whose fields `decoder` selects, if its records are Avro or Protobuf.
     decoder_policy: Option<&'a Policy>,
@@ -289,8 +294,11 @@ impl<'a> RecordReader<'a> {
         router: &'a CallRouter,
         topic: &'a ProcedureTopic,
         decoder: &'a Decoder,
-        registered: &'a RegisteredProcedure,
+        registry: &'a Registry,
+        home: PartitionId,
     ) -> Result<RecordReader<'a>, ProduceError> {
+        let registered = registry.get(topic.procedure);
+        let procedure = &*registered.procedure;
         // A procedure that a deployment has just replaced has no policy, so fall back to the topic's policy.
         // The batch is rejected later in that case.
         let policy = registered.policy.as_deref().or(topic.policy.as_deref());
@@ -301,9 +309,16 @@ impl<'a> RecordReader<'a> {
             policy.event.has_unstored_fields()
                 || policy.trigger.kafka.iter().any(|endpoint| !matches!(endpoint.format, Format::Json))
         });
+        let key_parameter = policy.map(Policy::home).or_else(|| {
+            let declaration = registry.catalog().procedures.iter().find(|it| it.name == procedure.name)?;
+            // After a replacement, this declares the new procedure, which may have more parameters.
+            Some(declaration.partition.as_ref()?.parameter).filter(|it| *it < procedure.parameters.len())
+        });
         Ok(RecordReader {
             router,
-            procedure: &registered.procedure,
+            procedure,
+            key_parameter,
+            home,
             decoder,
             decoder_policy: topic.policy.as_deref().filter(|policy| {
                 policy.trigger.kafka.iter().any(|endpoint| endpoint.schema_format.is_some())
@@ -397,15 +412,18 @@ impl<'a> RecordReader<'a> {
         sets.into_iter().map(event).collect()
     }
 
-    /// Returns the partition that a parameter set is routed to.
+    /// Returns the partition that deduplicates a record and stores its dead letter. A retry must get the same
+    /// result, even if the procedure has since switched between single- and multi-partition.
     fn partition_of(&self, set: &[u8]) -> Result<PartitionId, String> {
         let (router, procedure) = (self.router, self.procedure);
-        let partition = router.target_of(procedure, set, None).and_then(|target| match target {
-            Target::Partition(partition) => Ok(partition),
-            Target::All => {
-                let policy = self.policy.expect("only policy topics can be multi-partition");
-                Ok(router.partition_by(procedure, policy.home(), set)?)
-            }
+        if procedure.kind == Kind::Anywhere {
+            return Ok(self.home);
+        }
+        let target = router.target_of(procedure, set, None);
+        let partition = target.and_then(|target| match (target, self.key_parameter) {
+            (Target::Partition(partition), _) => Ok(partition),
+            (Target::All, Some(position)) => Ok(router.partition_by(procedure, position, set)?),
+            (Target::All, None) => Ok(self.home),
         });
         partition.map_err(|error| error.to_string())
     }

@@ -463,11 +463,14 @@ impl Topics {
                 })?;
                 let registered = &registry.get(procedure).procedure;
                 let policy = registry.get(procedure).policy.as_ref();
-                if policy.is_none() && !matches!(registered.kind, Kind::Single { .. } | Kind::Anywhere) {
-                    return Err(format!("procedure {name} must be partitioned on one of its parameters"));
+                if registered.kind == Kind::Directed {
+                    return Err(format!("procedure {name} is DIRECTED, so a topic cannot execute it"));
+                }
+                if registered.kind == Kind::Multi && (registered.internal || name.starts_with('@')) {
+                    return Err(format!("{name} is a system procedure, so a topic cannot execute it"));
                 }
                 let decoder = match schemas::policy_decoder(policy)
-                    .unwrap_or_else(|| Decoder::new(&registered.parameters, &options))
+                    .unwrap_or_else(|| Decoder::for_procedure(registered, &options))
                 {
                     Err(FormatError::Unavailable(reason)) => {
                         return Ok((Content::MissingFormat(reason), all));
@@ -660,6 +663,12 @@ mod tests {
         );
         assert!(declared(&format!("{topic} PROPERTIES (topic.format=avro);")).is_ok());
         check("CREATE TOPIC y EXECUTE PROCEDURE Nobody;", "topic y: procedure Nobody does not exist");
+        check(
+            &format!(
+                "{table} CREATE PROCEDURE d DIRECTED AS DELETE FROM t; CREATE TOPIC z EXECUTE PROCEDURE d;"
+            ),
+            "topic z: procedure d is DIRECTED, so a topic cannot execute it",
+        );
         let opaque = declared("CREATE OPAQUE TOPIC a; CREATE OPAQUE PARTITIONED TOPIC b;").unwrap();
         assert_eq!(opaque.all().iter().map(|topic| topic.partitions).collect::<Vec<_>>(), [1, 2]);
     }

@@ -18,6 +18,8 @@ pub struct DeclaredField {
     pub default: Option<Value>,
     /// Whether the column defaults to the current time.
     pub default_now: bool,
+    /// Whether text must be sent unchanged, for the server to read with PostgreSQL's input function.
+    pub has_postgres_input: bool,
 }
 
 /// A table with its columns in order.
@@ -34,11 +36,16 @@ pub struct DeclaredProcedure {
     /// The name as reported by the server.
     pub name: String,
     pub parameters: Vec<DeclaredField>,
+    /// The number of trailing parameters that have a default.
+    pub optional: usize,
 }
 
 impl DeclaredField {
     /// Parses `text` as a value of the declared type. The error message starts with the field name.
     pub fn parse(&self, text: &str) -> Result<Value, String> {
+        if self.has_postgres_input {
+            return Ok(text.into());
+        }
         let value = convert(&Value::Varchar(text.to_string()), self.declared_type);
         value.map_err(|error| match error {
             // The other errors already include the value.
@@ -90,7 +97,9 @@ pub fn procedure(connection: &mut Connection, name: &str) -> Result<DeclaredProc
     };
     let columns = catalog(connection, "PROCEDURECOLUMNS")?;
     let (_, parameters) = fields_of(&columns, "PROCEDURE_NAME", canonical_name)?;
-    Ok(DeclaredProcedure { name: canonical_name.to_string(), parameters })
+    let own = columns.rows.iter().filter(|row| columns.text(row, "PROCEDURE_NAME") == Some(canonical_name));
+    let optional = own.filter_map(|row| columns.text(row, "COLUMN_DEF")).count();
+    Ok(DeclaredProcedure { name: canonical_name.to_string(), parameters, optional })
 }
 
 /// Returns the result of `@SystemCatalog` for a selector such as `PROCEDURES`.
@@ -119,10 +128,14 @@ fn fields_of(
             columns.integer(row, "ORDINAL_POSITION").context("catalog row has no ORDINAL_POSITION")?;
         let name = columns.text(row, "COLUMN_NAME").context("catalog row has no COLUMN_NAME")?.to_string();
         let declared_type = type_of(columns, row)?;
-        let default = columns.text(row, "COLUMN_DEF");
+        let default = columns.text(row, "COLUMN_DEF").filter(|text| *text != "TRUNCATED");
         let default_now = default == Some("CURRENT_TIMESTAMP");
         let default = default.and_then(|text| parse_default(text, declared_type));
-        found.push((position, DeclaredField { name, declared_type, default, default_now }));
+        let has_postgres_input = columns.text(row, "REMARKS") == Some("POSTGRESQL_INPUT");
+        found.push((
+            position,
+            DeclaredField { name, declared_type, default, default_now, has_postgres_input },
+        ));
     }
     found.sort_by_key(|(position, _)| *position);
     Ok((canonical_name, found.into_iter().map(|(_, declared)| declared).collect()))
@@ -243,7 +256,13 @@ mod tests {
     fn parse_errors_name_the_column() {
         let column = |name: &str, declared_type| {
             let name = name.to_string();
-            DeclaredField { name, declared_type, default: None, default_now: false }
+            DeclaredField {
+                name,
+                declared_type,
+                default: None,
+                default_now: false,
+                has_postgres_input: false,
+            }
         };
         let text = column("NAME", Type::Varchar { max: 9, in_bytes: true });
         assert_eq!(

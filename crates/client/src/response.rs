@@ -4,7 +4,7 @@ use crate::error::Malformed;
 use tollgate_schema::{
     codec::{
         TableReader, code,
-        response::{BOOLEAN_COLUMNS, Response},
+        response::{self, Response},
         status::Status,
     },
     value::Value,
@@ -17,6 +17,8 @@ pub struct CallResponse {
     /// Empty if the server sent no message.
     pub status_text: String,
     pub tables: Vec<ResultTable>,
+    /// The notices that the procedure raised, in the form `SEVERITY: message`.
+    pub notices: Vec<String>,
 }
 
 /// A result table.
@@ -32,20 +34,23 @@ impl CallResponse {
     pub fn decode(response: &Response<'_>) -> Result<CallResponse, Malformed> {
         let tables = response.tables.iter().map(|table| ResultTable::decode(&table?));
         let mut tables: Vec<ResultTable> = tables.collect::<Result<_, Malformed>>()?;
-        let booleans = response.app_status_text.and_then(|text| text.strip_prefix(BOOLEAN_COLUMNS));
-        for (table, column) in
-            booleans.unwrap_or_default().split(' ').filter_map(|entry| entry.split_once('.'))
-        {
-            if let (Ok(table), Ok(column)) = (table.parse::<usize>(), column.parse::<usize>())
+        let text = response.app_status_text.unwrap_or_default();
+        for (name, table, column) in response::typed_columns(text) {
+            if name == "BOOLEAN"
                 && let Some((_, type_code)) = tables.get_mut(table).and_then(|it| it.columns.get_mut(column))
             {
                 *type_code = code::BOOLEAN;
             }
         }
+        let notices = response::notices(text).filter_map(|line| {
+            let notice: serde_json::Value = serde_json::from_str(line).ok()?;
+            Some(format!("{}: {}", notice["severity"].as_str()?, notice["message"].as_str()?))
+        });
         Ok(CallResponse {
             status: response.status,
             status_text: response.status_text.unwrap_or_default().to_string(),
             tables,
+            notices: notices.collect(),
         })
     }
 

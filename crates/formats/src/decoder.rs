@@ -11,7 +11,7 @@ use crate::{
     selection::{DeclaredFields, Selection},
 };
 use std::sync::Arc;
-use tollgate_procedures::parameter::Parameter;
+use tollgate_procedures::{Procedure, parameter::Parameter};
 use tollgate_schema::{codec::ParamWriter, types::Type};
 
 /// The limit imposed by the `i16` count of a parameter set.
@@ -86,6 +86,7 @@ impl Decoder {
                 parameter_type: parameter.column_type,
                 nullable: parameter.nullable,
                 omittable: parameter.omittable,
+                sql_type: None,
             },
         };
         let mut value_fields: Vec<Field> = parameters.iter().enumerate().map(field).collect();
@@ -99,6 +100,16 @@ impl Decoder {
             Format::Protobuf => Reader::framed(SchemaType::Protobuf, selection())?,
         };
         Ok(Decoder { key_field, value_fields, members: Vec::new(), reader })
+    }
+
+    /// Like [`Decoder::new`], but applies PostgreSQL's input rules if the procedure is written in PL/pgSQL.
+    pub fn for_procedure(procedure: &Procedure, options: &Options) -> Result<Decoder, FormatError> {
+        let mut decoder = Decoder::new(&procedure.parameters, options)?;
+        let inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
+        for (field, input) in decoder.key_field.iter_mut().chain(&mut decoder.value_fields).zip(inputs) {
+            field.target.sql_type = Some(input.sql_type);
+        }
+        Ok(decoder)
     }
 
     /// Creates a decoder for a policy's Avro or Protobuf records. Read them with [`Decoder::members`].

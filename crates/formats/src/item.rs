@@ -85,6 +85,9 @@ impl Item {
             (Item::WideDecimal(number), Type::Float | Type::Varchar { .. }) => {
                 parameter.text(number.to_plain_string().as_bytes(), writer)
             }
+            (Item::WideDecimal(number), Type::Decimal) if parameter.sql_type.is_some() => {
+                parameter.string(&number.to_plain_string(), writer)
+            }
             (Item::WideDecimal(number), _) => {
                 parameter.converted(&Value::Decimal(round(number, target)?), writer)
             }

@@ -3,7 +3,7 @@
 //! Conversions follow the rules for procedure calls in `tollgate_schema::value::convert`. Column length
 //! limits are checked later, when the row is written.
 
-use tollgate_procedures::parameter::CSV_NULL;
+use tollgate_procedures::{parameter::CSV_NULL, plpgsql};
 use tollgate_schema::{
     codec::ParamWriter,
     timestamp,
@@ -17,6 +17,8 @@ pub(crate) struct ParameterTarget {
     pub(crate) parameter_type: Type,
     pub(crate) nullable: bool,
     pub(crate) omittable: bool,
+    /// The type of a PL/pgSQL parameter, which receives strings unchanged.
+    pub(crate) sql_type: Option<tollgate_sql::SqlType>,
 }
 
 pub(crate) const NESTED_OBJECT: &str =
@@ -72,6 +74,7 @@ impl ParameterTarget {
     /// Like [`ParameterTarget::text`], but also accepts an ISO 8601 timestamp with a UTC offset.
     pub(crate) fn string(self, text: &str, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         if self.parameter_type == Type::Timestamp
+            && self.sql_type.is_none()
             && let Some(micros) = timestamp::parse_iso8601(text.trim())
         {
             return self.timestamp(micros, writer);
@@ -86,6 +89,10 @@ impl ParameterTarget {
             Type::Varchar { .. } => self.varchar(text, writer),
             _ if trimmed(text) == CSV_NULL => self.null(writer),
             Type::Varbinary { .. } => self.converted(&Value::Varchar(trimmed(text).to_owned()), writer),
+            _ if let Some(sql_type) = self.sql_type => {
+                plpgsql::check_string(text, sql_type)?;
+                self.varchar(text, writer)
+            }
             _ if trimmed(text).is_empty() => Err("must not be empty".to_owned()),
             Type::Timestamp => match timestamp::parse_any_year(trimmed(text)) {
                 Some(micros) => self.timestamp(micros, writer),

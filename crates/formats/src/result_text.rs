@@ -1,9 +1,9 @@
 //! Renders query results as CSV or JSON.
 
-use crate::text::{put_decimal, put_float, put_hex, put_integer, put_timestamp};
+use crate::text::{put_float, put_hex, put_integer, put_timestamp};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::io;
-use tollgate_sql::{Datum, ResultSet, SqlType};
+use tollgate_sql::{Datum, ResultSet, SqlType, postgres};
 
 /// The length of the ` HH:mm:ss.ffffff` suffix of a formatted timestamp.
 const TIME_OF_DAY_BYTES: usize = 16;
@@ -13,8 +13,14 @@ fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
     match datum {
         Datum::Null => {}
         Datum::Integer(number) => put_integer(*number, out),
+        Datum::Float(_) if sql_type == SqlType::Real => {
+            out.extend_from_slice(postgres::number::output(datum, sql_type).as_bytes());
+        }
         Datum::Float(number) => put_float(*number, out),
-        Datum::Decimal(number) => put_decimal(*number, out),
+        Datum::Decimal(number) => out.extend_from_slice(number.to_string().as_bytes()),
+        Datum::Timestamp(_) if sql_type == SqlType::Time => {
+            out.extend(postgres::output(datum, sql_type, &postgres::UTC).bytes());
+        }
         Datum::Timestamp(micros) => {
             put_timestamp(*micros, out);
             if sql_type == SqlType::Date {
@@ -37,7 +43,12 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
             }
             match datum {
                 Datum::Text(text) => put_csv_text(text, &mut out),
-                Datum::Array(_) => put_csv_text(&datum.to_string(), &mut out),
+                Datum::Array(_) if column.sql_type == column.sql_type.voltdb() => {
+                    put_csv_text(&datum.to_string(), &mut out)
+                }
+                Datum::Array(_) | Datum::Jsonb(_) => {
+                    put_csv_text(&postgres::output(datum, column.sql_type, &postgres::UTC), &mut out);
+                }
                 _ => put_datum(datum, column.sql_type, &mut out),
             }
             sink.write_all(&out)?;
@@ -106,8 +117,13 @@ impl Serialize for JsonDatum<'_> {
             Datum::Null => serializer.serialize_unit(),
             Datum::Boolean(flag) => serializer.serialize_bool(*flag),
             Datum::Integer(number) => serializer.serialize_i64(*number),
-            Datum::Timestamp(micros) if time_format == TimeFormat::Microseconds => {
+            Datum::Timestamp(micros)
+                if time_format == TimeFormat::Microseconds && sql_type != SqlType::Time =>
+            {
                 serializer.serialize_i64(*micros)
+            }
+            Datum::Float(number) if number.is_finite() && sql_type == SqlType::Real => {
+                serializer.serialize_f32(*number as f32)
             }
             Datum::Float(number) if number.is_finite() => serializer.serialize_f64(*number),
             Datum::Text(text) => serializer.serialize_str(text),

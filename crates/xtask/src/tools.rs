@@ -43,9 +43,10 @@ const PYTHON_CLIENT: &str = "voltdbclient";
 const SERVICES: [&str; 4] = ["moto[s3]", "flask", "flask-cors", "opentelemetry-proto"];
 
 /// pyarrow, which verifies Parquet and Arrow output, and the PostgreSQL clients for Python.
-const PYARROW: [&str; 6] = [
+const PYARROW: [&str; 7] = [
     "pyarrow==27.0.0",
     "adbc-driver-postgresql==1.13.0",
+    "asyncpg==0.32.0",
     "pandas==3.1.2",
     "psycopg[binary]==3.3.11",
     "psycopg2-binary==2.9.13",

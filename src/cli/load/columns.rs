@@ -164,6 +164,7 @@ mod tests {
             declared_type,
             default,
             default_now: declared_type == Type::Timestamp,
+            has_postgres_input: false,
         };
         let columns = vec![
             column("STATION_ID", Type::SmallInt, None),

@@ -117,6 +117,7 @@ impl Session {
             outcome.try_recv().inspect_err(|_| hang_up()).ok().context(interrupted)??;
         self.connection = Some(connection);
         ensure!(response.is_success(), "{}", response.status_text);
+        crate::cli::output::print_notices(&response.notices);
         Ok(response.tables)
     }
 

@@ -80,11 +80,12 @@ impl Builder<'_> {
     fn add_procedure(&mut self, procedure: &Procedure) {
         let Procedure { name, parameters, .. } = procedure;
         let (mut properties, mut required) = (Map::new(), Vec::new());
-        for parameter in parameters {
+        let schemas = values::parameters(procedure);
+        for (parameter, schema) in parameters.iter().zip(&schemas) {
             // `TABLE.update` takes its key twice by position, but only once by name.
             if !properties.contains_key(&parameter.name) {
-                properties.insert(parameter.name.clone(), values::parameter(parameter));
-                required.extend((!is_optional(parameter)).then_some(&parameter.name));
+                properties.insert(parameter.name.clone(), schema.clone());
+                required.extend((!is_optional(procedure, parameter)).then_some(&parameter.name));
             }
         }
         let by_name = json!({ "type": "object", "properties": properties, "required": required, "additionalProperties": false });
@@ -94,7 +95,7 @@ impl Builder<'_> {
         let mut by_position = json!({ "type": "array", "minItems": count_min, "maxItems": parameters.len() });
         match parameters.is_empty() {
             true => by_position["items"] = json!({}),
-            false => by_position["prefixItems"] = parameters.iter().map(values::parameter).collect(),
+            false => by_position["prefixItems"] = schemas.into(),
         }
         let body = json!({
             "type": "object",

@@ -15,6 +15,23 @@ pub(super) fn parameter(parameter: &Parameter) -> Value {
     nullable_if(parameter.nullable, schema)
 }
 
+/// Returns the schema of each parameter of a procedure. PL/pgSQL also has arrays and JSON.
+pub(super) fn parameters(procedure: &tollgate_procedures::Procedure) -> Vec<Value> {
+    use tollgate_sql::SqlType;
+    let mut inputs = procedure.signature.iter().flat_map(|signature| signature.inputs());
+    let schemas = procedure.parameters.iter().map(|declared| match inputs.next().map(|it| it.sql_type) {
+        Some(SqlType::Json | SqlType::Jsonb) => {
+            json!({ "description": "A JSON value, or its text as a string" })
+        }
+        Some(SqlType::Array(element)) => {
+            let items = nullable_if(true, request_value(element.column_type()));
+            nullable_if(true, json!({ "type": "array", "items": items }))
+        }
+        _ => parameter(declared),
+    });
+    schemas.collect()
+}
+
 /// Returns the schema of the non-null values of an event field.
 pub(super) fn event_field(conversion: Conversion, column_type: Type, bounds: InputBounds) -> Value {
     match conversion {

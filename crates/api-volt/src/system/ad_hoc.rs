@@ -98,6 +98,7 @@ pub(super) async fn explain(
             .explanations
             .into_iter()
             .map(|rows| StatementResult::Rows {
+                is_write: false,
                 rows,
                 age: Duration::ZERO,
                 memory: state.context.memory_pool.reservation(),
@@ -110,9 +111,13 @@ fn tables(results: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
     let mut tables = ResultTables::new();
     for result in results {
         tables = match result {
-            StatementResult::Rows { rows, .. } => with_rows(tables, &rows),
+            StatementResult::Rows { rows, .. } => {
+                let mut cells = rows.rows.iter().flat_map(|row| rows.columns.iter().zip(row));
+                cells.try_for_each(|(column, datum)| column.check(datum)).map_err(StatementError::from)?;
+                with_rows(tables, &rows)
+            }
             StatementResult::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
-            StatementResult::SchemaChange => tables.and(ResultTables::status_ok()),
+            StatementResult::SchemaChange { .. } => tables.and(ResultTables::status_ok()),
         };
         if tables.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
             let text = "all statements were executed, but their combined results exceed 50 MiB; narrow them with \

@@ -113,7 +113,13 @@ fn procedure_info(procedure: &Procedure) -> ProcedureInfo {
         // Clients can send both kinds to any node.
         Kind::Anywhere | Kind::Multi => Routing::Everywhere,
     };
-    let param = |p: &Parameter| ParamInfo { name: p.name.clone(), param_type: p.column_type, array: false };
+    let param = |p: &Parameter| ParamInfo {
+        name: p.name.clone(),
+        param_type: p.column_type,
+        array: false,
+        has_default: p.omittable && procedure.signature.is_some(),
+        has_postgres_input: procedure.signature.is_some(),
+    };
     ProcedureInfo {
         name: procedure.name.clone(),
         read_only: procedure.read_only,

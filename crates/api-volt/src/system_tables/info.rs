@@ -70,6 +70,10 @@ pub struct ParamInfo {
     pub name: String,
     pub param_type: Type,
     pub array: bool,
+    /// Whether the parameter is declared with a `DEFAULT` expression.
+    pub has_default: bool,
+    /// Whether the procedure reads strings with PostgreSQL's input functions.
+    pub has_postgres_input: bool,
 }
 
 /// The way calls to a procedure are routed to partitions.

@@ -216,7 +216,7 @@ pub(super) fn cases(
             "amount" if reader.map_or(viewer.masks_personal, |it| it.masked.has_personal_money) => {
                 Datum::Null
             }
-            "amount" => case.amount().map(Datum::Decimal).into(),
+            "amount" => case.amount().into(),
             "currency" => match (&case.currency, reader.and_then(|it| it.policy.event.currency.as_ref())) {
                 (Some(code), _) | (None, Some(Currency::Fixed(code))) => Datum::text(code),
                 _ => Datum::Null,
@@ -256,7 +256,7 @@ impl Groups {
         }
         let (policy, currency) = (format!("{}.{}", stored.pack, stored.policy), decision.column("currency"));
         let is_fraud = if let Datum::Boolean(it) = decision.column("is_fraud") { Some(it) } else { None };
-        let amount = if let Datum::Decimal(it) = decision.column("amount") { it.0 } else { 0 };
+        let amount = decision.column("amount").numeric().to_decimal().map_or(0, |it| it.0);
         let no_rule = ["".into()];
         for rule in if by_rule { &result.rules[..] } else { &no_rule } {
             let group = [&*policy, rule, &result.action, outcome_name(result.outcome), currency.as_str()];
@@ -336,10 +336,10 @@ fn total_column(
         "outcome" => outcome.into(),
         "currency" => Some(currency).filter(|code| !code.is_empty()).into(),
         "decisions" => all.0.into(),
-        "amount" => Datum::Decimal(Decimal(all.1)),
+        "amount" => Datum::from(Decimal(all.1)),
         "labeled" => labeled.0.into(),
         "fraud" => fraud.0.into(),
-        "fraud_amount" => Datum::Decimal(Decimal(fraud.1)),
+        "fraud_amount" => Datum::from(Decimal(fraud.1)),
         _ => unreachable!("the totals have no column {name}"),
     }
 }

@@ -34,8 +34,12 @@ pub enum FieldType {
     Float,
     /// A decimal with precision 38 and scale 12.
     Decimal,
+    /// A decimal with precision 38 and the given scale, at which its cells hold their unscaled values.
+    ScaledDecimal(i8),
     /// Microseconds since 1970, in UTC.
     Timestamp,
+    /// A timestamp without a time zone.
+    LocalTimestamp,
     /// Days since 1970.
     Date,
     Text,
@@ -108,10 +112,14 @@ impl ColumnBuilder {
             FieldType::Integer => Self::Integer(Int32Builder::with_capacity(0)),
             FieldType::BigInt => Self::BigInt(Int64Builder::with_capacity(0)),
             FieldType::Float => Self::Float(Float64Builder::with_capacity(0)),
+            FieldType::ScaledDecimal(scale) => Self::Decimal(
+                Decimal128Builder::with_capacity(0).with_data_type(DataType::Decimal128(38, scale)),
+            ),
             FieldType::Decimal => Self::Decimal(Decimal128Builder::with_capacity(0).with_data_type(DECIMAL)),
             FieldType::Timestamp => {
                 Self::Timestamp(TimestampMicrosecondBuilder::with_capacity(0).with_timezone("UTC"))
             }
+            FieldType::LocalTimestamp => Self::Timestamp(TimestampMicrosecondBuilder::with_capacity(0)),
             FieldType::Date => Self::Date(Date32Builder::with_capacity(0)),
             FieldType::Text => Self::Text(StringBuilder::with_capacity(0, 0)),
             FieldType::Binary => Self::Binary(BinaryBuilder::with_capacity(0, 0)),

@@ -1,18 +1,35 @@
-//! Writes a query result as an Arrow stream or a Parquet file. Intervals and arrays are written as strings.
+//! Writes a query result as an Arrow stream or a Parquet file. Times, intervals and arrays become strings.
 
 use super::{ColumnarError, ColumnarFormat, ColumnarWriter, Field, FieldType};
 use crate::cells::Cell;
 use std::io::Write;
-use tollgate_schema::value::timestamp::MICROS_PER_DAY;
-use tollgate_sql::{Datum, ResultSet, SqlType};
+use tollgate_schema::value::{Decimal, decimal::DECIMAL_SCALE, timestamp::MICROS_PER_DAY};
+use tollgate_sql::{Datum, Numeric, ResultSet, SqlType, postgres};
 
 impl From<SqlType> for FieldType {
     fn from(sql_type: SqlType) -> FieldType {
         match sql_type {
             SqlType::Date => FieldType::Date,
+            SqlType::LocalTimestamp => FieldType::LocalTimestamp,
+            SqlType::Time => SqlType::Text.into(),
             other => other.column_type().into(),
         }
     }
+}
+
+fn unscaled(number: &Numeric, scale: i8) -> Option<Decimal> {
+    Decimal::from_unscaled(number.rounded_at(scale.into())?)
+}
+
+/// Returns the scale for a column's decimals. It is 12, unless they need more digits on one side of the
+/// point. If 38 digits are not enough for both sides, the fraction is rounded.
+fn decimal_scale(result: &ResultSet, position: usize) -> i8 {
+    let numbers = result.rows.iter().filter_map(|row| row.get(position)).map(Datum::numeric);
+    let (places, largest) = numbers
+        .fold((DECIMAL_SCALE as u16, Numeric::ZERO), |(places, largest), number| {
+            (places.max(number.trimmed().scale()), largest.max(number.abs()))
+        });
+    (0..=places.min(38) as i8).rfind(|scale| unscaled(&largest, *scale).is_some()).unwrap_or(0)
 }
 
 /// Writes `result` as a complete file and returns the flushed `out`.
@@ -21,7 +38,14 @@ pub fn write_result_set<W: Write + Send>(
     result: &ResultSet,
     out: W,
 ) -> Result<W, ColumnarError> {
-    let fields = result.columns.iter().map(|column| Field::new(&column.name, column.sql_type));
+    let mut scales = vec![0; result.columns.len()];
+    let fields = result.columns.iter().enumerate().map(|(position, column)| {
+        if column.sql_type != SqlType::Decimal {
+            return Field::new(&column.name, column.sql_type);
+        }
+        scales[position] = decimal_scale(result, position);
+        Field::new(&column.name, FieldType::ScaledDecimal(scales[position]))
+    });
     let mut writer = ColumnarWriter::new(format, fields, out)?;
     for row in &result.rows {
         writer.check_width(row.len())?;
@@ -32,14 +56,33 @@ pub fn write_result_set<W: Write + Send>(
                 Datum::Boolean(flag) => Cell::Integer((*flag).into()),
                 Datum::Integer(number) => Cell::Integer(*number),
                 Datum::Float(number) => Cell::Float(*number),
-                Datum::Decimal(number) => Cell::Decimal(*number),
+                Datum::Decimal(number) => {
+                    // Rounding must preserve at least the precision of a float.
+                    let is_precise = |digits: &Decimal| {
+                        digits.0.abs() >= 10_i128.pow(15)
+                            || Numeric::new(digits.0, scales[position] as u16) == *number
+                    };
+                    let digits = unscaled(number, scales[position]).filter(is_precise);
+                    Cell::Decimal(digits.ok_or_else(|| ColumnarError::Column {
+                        name: column.name.clone(),
+                        reason: "the values need more than 38 digits; round them or cast to float".into(),
+                    })?)
+                }
                 Datum::Timestamp(micros) if column.sql_type == SqlType::Date => {
                     Cell::Integer(micros.div_euclid(MICROS_PER_DAY))
+                }
+                Datum::Timestamp(_) if column.sql_type == SqlType::Time => {
+                    text = postgres::datetime::output(datum, SqlType::Time, &postgres::UTC);
+                    Cell::Text(text.as_bytes())
                 }
                 Datum::Timestamp(micros) => Cell::Timestamp(*micros),
                 Datum::Text(text) => Cell::Text(text.as_bytes()),
                 Datum::Binary(bytes) => Cell::Binary(bytes),
-                Datum::Interval(_) | Datum::Array(_) => {
+                Datum::Array(_) | Datum::Jsonb(_) if column.sql_type != column.sql_type.voltdb() => {
+                    text = postgres::output(datum, column.sql_type, &postgres::UTC).into_owned();
+                    Cell::Text(text.as_bytes())
+                }
+                Datum::Interval(_) | Datum::Array(_) | Datum::Jsonb(_) => {
                     text = datum.to_string();
                     Cell::Text(text.as_bytes())
                 }
@@ -49,4 +92,28 @@ pub fn write_result_set<W: Write + Send>(
         writer.end_row()?;
     }
     writer.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use arrow_array::{cast::AsArray, types::Decimal128Type};
+
+    fn through_arrow(numbers: &[&str]) -> Result<Vec<String>, ColumnarError> {
+        let rows = numbers.iter().map(|text| vec![Datum::Decimal(text.parse().unwrap())]).collect();
+        let result = ResultSet { columns: vec![tollgate_sql::Column::new("n", SqlType::Decimal)], rows };
+        let bytes = write_result_set(ColumnarFormat::Arrow, &result, Vec::new())?;
+        let batch = arrow_ipc::reader::StreamReader::try_new(&bytes[..], None)?.next().unwrap()?;
+        let column = batch.column(0).as_primitive::<Decimal128Type>();
+        Ok((0..column.len()).map(|row| column.value_as_string(row)).collect())
+    }
+
+    #[test]
+    fn decimal_scale_adapts_to_the_values() {
+        assert_eq!(through_arrow(&["2.5000000000000000"]).unwrap(), ["2.500000000000"]);
+        assert_eq!(through_arrow(&["0.33333333333333333333"]).unwrap(), ["0.33333333333333333333"]);
+        assert_eq!(through_arrow(&["-1e35", "1.5"]).unwrap()[1], "1.50");
+        assert!(through_arrow(&["1e35", "0.001"]).is_err());
+        assert!(through_arrow(&["1e38"]).is_err());
+    }
 }

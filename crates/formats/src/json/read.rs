@@ -220,6 +220,7 @@ fn put_number(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) 
             let number = raw.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or_else(malformed)?;
             target.converted(&Value::Float(number), writer)
         }
+        Type::Decimal if target.sql_type.is_some() => target.string(raw, writer),
         Type::Decimal => {
             let decimal: Decimal = number::expand_exponent(raw)
                 .ok_or_else(malformed)?

@@ -76,6 +76,7 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
         let remarks = match procedure.routing {
             Routing::Partitioned { parameter } if parameter == position => Some("PARTITION_PARAMETER"),
             _ if param.array => Some("ARRAY_PARAMETER"),
+            _ if param.has_postgres_input => Some("POSTGRESQL_INPUT"),
             _ => None,
         };
         let length = param.param_type.fixed_width().map_or(jdbc.size, |width| width as i32);
@@ -88,7 +89,12 @@ pub(super) fn procedure_columns(procedures: &[ProcedureInfo]) -> ResultTables {
                 None => r.put_null(),
             };
         }
-        r.put_i16(2).put_opt_str(remarks).put_null().put_null().put_null();
+        // JDBC reports a default that it cannot represent as TRUNCATED.
+        r.put_i16(2)
+            .put_opt_str(remarks)
+            .put_opt_str(param.has_default.then_some("TRUNCATED"))
+            .put_null()
+            .put_null();
         match jdbc.octets {
             Some(octets) => r.put_i32(octets),
             None => r.put_null(),
@@ -105,7 +111,13 @@ mod tests {
     use tollgate_schema::types::Type;
 
     fn sample_procedures() -> Vec<ProcedureInfo> {
-        let param = |name: &str, param_type, array| ParamInfo { name: name.into(), param_type, array };
+        let param = |name: &str, param_type, array| ParamInfo {
+            name: name.into(),
+            param_type,
+            array,
+            has_default: false,
+            has_postgres_input: false,
+        };
         let names = param("names", Type::Varchar { max: 9, in_bytes: true }, true);
         let params = vec![param("voter", Type::BigInt, false), names];
         let procedure = |name: &str, read_only, routing, params| ProcedureInfo {
