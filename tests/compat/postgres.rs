@@ -1,4 +1,5 @@
-//! Unmodified PostgreSQL clients: psql, pgjdbc, and the Python drivers and libraries.
+//! Unmodified PostgreSQL clients: psql, pgjdbc, and the Python drivers and libraries. Also compares
+//! results with those of a PostgreSQL server.
 
 use crate::compat::tools::{self, Java, psql};
 use crate::support::{
@@ -7,6 +8,8 @@ use crate::support::{
     programs,
 };
 use expect_test::expect_file;
+
+const DIFFERENTIAL: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/differential");
 
 fn url(server: &Server) -> String {
     format!("postgresql://ann@{}/tollgate", server.postgres)
@@ -32,12 +35,14 @@ fn psql_describes_catalog_objects() {
 }
 
 #[test]
-fn pgjdbc_reads_metadata() {
+fn pgjdbc_reads_metadata_and_runs_batches() {
     let jars = tools::installed("postgres-java");
     let (java, (server, _)) =
         (Java::compile_with(&jars, &tools::java_sources("tests/postgres/java")), start());
     let url = format!("jdbc:postgresql://{}/tollgate?user=ann", server.postgres);
-    assert_eq!(programs::run(java.start("Metadata").arg(url)), "done\n");
+    for class in ["Batches", "Metadata"] {
+        assert_eq!(programs::run(java.start(class).arg(&url)), "done\n");
+    }
 }
 
 #[test]
@@ -46,4 +51,47 @@ fn psycopg_sqlalchemy_pandas_and_adbc_read_and_reflect() {
     let (mut python, (server, _)) = (tools::venv_python(&directory), start());
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/clients.py"));
     assert_eq!(programs::run(python.arg(url(&server))), "done\n");
+}
+
+#[test]
+fn psycopg_asyncpg_pandas_and_adbc_load_data() {
+    let directory = tools::installed("pyarrow");
+    let (mut python, (server, _)) = (tools::venv_python(&directory), start());
+    python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/ingest.py"));
+    assert_eq!(programs::run(python.arg(url(&server))), "done\n");
+}
+
+#[test]
+fn psql_copies_a_table_to_a_file_and_back() {
+    let ((server, mut client), directory) = (start(), tempfile::tempdir().unwrap());
+    let mut rows = || client.query("SELECT * FROM accounts ORDER BY id");
+    let expected = rows();
+    for format in ["", "CSV HEADER", "(FORMAT binary)"] {
+        let [save, load] =
+            ["TO", "FROM"].map(|direction| format!(r"\copy accounts {direction} file {format}"));
+        let mut psql = psql(&url(&server));
+        psql.current_dir(&directory).args(["-c", &save, "-c", "DELETE FROM accounts", "-c", &load]);
+        assert_eq!(programs::run(&mut psql), "COPY 2\nDELETE 2\nCOPY 2\n");
+        assert_eq!(rows(), expected);
+    }
+}
+
+/// Runs the differential tests, which start their own PostgreSQL server.
+fn compare_with_postgresql(arguments: impl IntoIterator<Item = impl AsRef<std::ffi::OsStr>>) {
+    let (mut python, server) = (tools::venv_python(&tools::installed("pyarrow")), Server::start());
+    python.args(["-B", &format!("{DIFFERENTIAL}/run.py"), &url(&server)]).args(arguments);
+    let output = python.output().unwrap();
+    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && report.contains(" 0 differences"), "{report}");
+}
+
+#[test]
+fn corpus_matches_postgresql() {
+    let files = std::fs::read_dir(format!("{DIFFERENTIAL}/corpus")).unwrap();
+    compare_with_postgresql(std::collections::BTreeSet::from_iter(files.map(|file| file.unwrap().path())));
+}
+
+#[test]
+fn generated_statements_match_postgresql() {
+    compare_with_postgresql(["--generate", "6000"]);
 }

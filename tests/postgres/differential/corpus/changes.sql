@@ -1,0 +1,68 @@
+-- ON CONFLICT, RETURNING, UPDATE … FROM, DELETE … USING and assignment casts.
+CREATE TABLE ch_item (id integer PRIMARY KEY, code varchar(4), n bigint NOT NULL DEFAULT 7, price numeric(6, 2), CONSTRAINT ch_code UNIQUE (code), CHECK (n < 1000));
+INSERT INTO ch_item VALUES (1, 'a', 1, 1.005), (2, 'b', DEFAULT, 2) RETURNING *;
+INSERT INTO ch_item VALUES (3, 'c') RETURNING id + 1, upper(code) AS u, 'x', NULL, ch_item.*, (SELECT count(*) FROM ch_item);
+INSERT INTO ch_item SELECT 4 RETURNING *;
+INSERT INTO ch_item (id, code) VALUES (1, 'z'), (9, 'a'), (5, 'e'), (5, 'f'), (6, 'e'), (6, NULL) ON CONFLICT DO NOTHING RETURNING id, code;
+INSERT INTO ch_item (id, code) VALUES (9, 'a') ON CONFLICT (id) DO NOTHING;
+INSERT INTO ch_item (id, code) VALUES (1, 'b') ON CONFLICT (code) DO NOTHING RETURNING id;
+INSERT INTO ch_item (id, n) VALUES (1, NULL) ON CONFLICT DO NOTHING;
+INSERT INTO ch_item (id, n) VALUES (1, 5000) ON CONFLICT DO NOTHING;
+INSERT INTO ch_item AS i (id, n) VALUES (1, 10), (2, 1), (7, 3) ON CONFLICT (id) DO UPDATE SET n = i.n + excluded.n WHERE excluded.n > i.n RETURNING i.*;
+INSERT INTO public.ch_item AS i (id, code, price) VALUES (20, 'b', 0.125) ON CONFLICT ON CONSTRAINT ch_code DO UPDATE SET (id, price) = (EXCLUDED.id, EXCLUDED.price * 100), n = DEFAULT RETURNING *;
+INSERT INTO ch_item (id) VALUES (1), (8), (3) ON CONFLICT ON CONSTRAINT ch_item_pkey DO UPDATE SET n = (SELECT sum(n) FROM ch_item o WHERE o.id <> excluded.id) RETURNING *;
+INSERT INTO ch_item (id) VALUES (1), (1) ON CONFLICT (id) DO UPDATE SET n = 0;
+INSERT INTO ch_item (id) VALUES (50), (50) ON CONFLICT (id) DO UPDATE SET n = 0 WHERE false;
+INSERT INTO ch_item (id) VALUES (1), (1) ON CONFLICT (id) DO UPDATE SET n = 0 WHERE false;
+INSERT INTO ch_item (id) VALUES (8), (8) ON CONFLICT (id) DO UPDATE SET id = 80 RETURNING id;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET code = 'c';
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 5000;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = n + 1;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT DO UPDATE SET n = 1;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (n) DO NOTHING;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT ON CONSTRAINT nothing_here DO NOTHING;
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET n = 1 RETURNING excluded.n;
+INSERT INTO ch_item (id) SELECT g FROM generate_series(1, 10) g ON CONFLICT (id) DO NOTHING RETURNING id;
+INSERT INTO ch_item (id) SELECT 1 ON CONFLICT DO NOTHING;
+INSERT INTO ch_item SELECT * FROM ch_item ON CONFLICT (id) DO UPDATE SET n = excluded.n + 1;
+UPDATE ch_item SET n = n + 1 WHERE id = 1 RETURNING *;
+UPDATE ch_item SET n = n + 1 RETURNING id, n - (SELECT n FROM ch_item o WHERE o.id = ch_item.id);
+UPDATE ch_item SET n = 0 RETURNING 1 / n;
+UPDATE ch_item SET n = 0 RETURNING sum(n);
+UPDATE ch_item SET n = 0 WHERE id = 999 RETURNING id;
+UPDATE ch_item i SET n = v.n FROM (VALUES (1, 100), (3, 300), (3, 300), (99, 0)) v (id, n) WHERE i.id = v.id RETURNING *;
+UPDATE ch_item SET price = o.n FROM ch_item o WHERE o.id = ch_item.id - 1 AND o.n > 50 RETURNING ch_item.id, ch_item.price, o.code;
+UPDATE ch_item SET n = 1 FROM ch_item WHERE true;
+UPDATE ch_item SET ch_item.n = 1;
+CREATE TABLE ch_log (item integer DEFAULT 1, amount integer, note text);
+INSERT INTO ch_log DEFAULT VALUES RETURNING *;
+INSERT INTO ch_item DEFAULT VALUES;
+INSERT INTO ch_log VALUES (3, 5), (3, 5), (4, 6), (77, 1) ON CONFLICT DO NOTHING;
+UPDATE ch_item SET n = s.total FROM (SELECT item, sum(amount) AS total FROM ch_log GROUP BY item) s WHERE s.item = id AND total IS NOT NULL RETURNING id, n;
+UPDATE ch_log SET note = i.code FROM ch_item i LEFT JOIN ch_log l ON l.item = i.id WHERE ch_log.item = i.id RETURNING ch_log.*, l.amount;
+CREATE INDEX ch_by_item ON ch_log (item);
+UPDATE ch_log SET amount = amount + 1 FROM unnest(ARRAY[3, 3, 4]) u (id) WHERE item = u.id RETURNING *;
+UPDATE ch_log SET amount = m.n FROM (SELECT max(n) AS n FROM ch_item) m;
+WITH wanted AS (SELECT 77 AS id) UPDATE ch_log SET amount = 0 FROM wanted WHERE item = wanted.id RETURNING item;
+WITH wanted (id) AS (VALUES (78)) INSERT INTO ch_log SELECT id FROM wanted;
+WITH wanted AS (SELECT 78 AS id) DELETE FROM ch_log WHERE item IN (SELECT id FROM wanted);
+DELETE FROM ch_item USING ch_log l WHERE l.item = id AND l.note = 'c' RETURNING id, l.note;
+DELETE FROM ch_log a USING ch_item b, ch_item c WHERE a.item > b.id AND b.id = c.id AND c.id = 20;
+DELETE FROM ch_log RETURNING *;
+-- Assignment casts.
+INSERT INTO ch_log VALUES (2.5, 2.5::float8, 1.50), ('3', -2.5, true), (4::bigint, NULL, date '2024-01-02') RETURNING *;
+INSERT INTO ch_log (item) VALUES ('3'::text);
+INSERT INTO ch_log (item) VALUES (true);
+INSERT INTO ch_log (item) VALUES ('2.5');
+INSERT INTO ch_log (item) SELECT n * 3000000000 FROM ch_item;
+UPDATE ch_log SET amount = item / 2.0, note = item RETURNING *;
+UPDATE ch_item SET code = 'abcde' WHERE id = 1;
+UPDATE ch_item SET code = 'abc    ' WHERE id = 1 RETURNING code;
+UPDATE ch_item SET price = 10000 WHERE id = 1;
+SELECT * FROM ch_item;
+-- unsupported
+WITH gone AS (DELETE FROM ch_log WHERE false RETURNING item) SELECT * FROM gone;
+-- unsupported
+UPDATE ch_log SET (item, amount) = (SELECT 1, 2) WHERE false;
+-- unsupported
+INSERT INTO ch_item (id) VALUES (1) ON CONFLICT (id) WHERE n > 0 DO NOTHING;
