@@ -138,3 +138,51 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
         });
     }
 }
+
+#[test]
+fn values_keep_their_native_representation() {
+    let server = Server::with(&settings(String::new()));
+    let run = |text: &str, parameters: Json| {
+        let reply = post_sql(&server, &json!({ "sql": text, "parameters": parameters }));
+        assert_eq!(reply.status, 200, "{text}: {}", reply.body);
+        reply.json()["results"][0]["rows"][0].clone()
+    };
+    for _ in 0..2 {
+        run(
+            "CREATE TABLE fees (id INTEGER, cents BIGINT, tag VARBINARY(4), paid TIMESTAMP, fee DECIMAL(4, 1))",
+            json!([]),
+        );
+    }
+    run("INSERT INTO fees VALUES (1, 3, ?, ?, 1.25), (2, 4, X'01', 7, 0)", json!(["00FF", 5]));
+    let found = run("SELECT * FROM fees WHERE tag = ? AND paid IN ?", json!(["00FF", [5, 6]]));
+    assert_eq!(found, json!([1, 3, "00FF", 5, "1.250000000000"]));
+    for (expression, expected) in [
+        ("COALESCE(SUM(cents), 0) + 16", json!(23)),
+        ("0x1f", json!("1F")),
+        ("SUM(cents) / COUNT(*)", json!("3.500000000000")),
+        ("14 / NULLIF(ABS(-SUM(cents)) + 1, 0)", json!("1.750000000000")),
+        ("(SELECT total / 2 FROM (SELECT SUM(cents) * 3 AS total FROM fees) t)", json!("10.500000000000")),
+        ("SUM(cents)::BIGINT / 2", json!(3)),
+        ("SUM(CASE WHEN cents > 3 THEN 1 ELSE id * 2 END) / 2", json!(1)),
+        ("MAX(id) * 2000000000", json!(4_000_000_000_i64)),
+        ("FLOOR(9007199254740993)", json!(9_007_199_254_740_993_i64)),
+        ("EXTRACT(YEAR FROM MAX(paid))", json!(1970)),
+        ("1 << 40", json!(1_i64 << 40)),
+        ("STRING_AGG(id, ',' ORDER BY id) FILTER (WHERE NOT MIGRATING)", json!("1,2")),
+        ("STDDEV_POP(cents)", json!(0.5)),
+        ("MAX(paid) + INTERVAL 1 SECOND", json!(1_000_007)),
+    ] {
+        assert_eq!(run(&format!("SELECT {expression} FROM fees"), json!([]))[0], expected, "{expression}");
+    }
+}
+
+#[test]
+fn call_returns_its_notices() {
+    let server = Server::with(&settings(String::new()));
+    let ddl = "CREATE PROCEDURE greet(n int) LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'got %', n; END $$";
+    assert_eq!(post_sql(&server, &json!({ "sql": ddl })).status, 200);
+    let called = post_sql(&server, &json!({ "sql": "CALL greet(7)" })).json();
+    assert_eq!(called["notices"][0]["message"], "got 7");
+    let direct = post(&server, "/api/v1/procedures/greet", "*/*", &json!({ "parameters": [7] })).json();
+    assert_eq!(called["notices"], direct["notices"]);
+}

@@ -10,7 +10,7 @@ mod histories;
 mod hostile;
 mod import;
 mod inputs;
-mod kafka;
+pub(crate) mod kafka;
 mod lifecycle;
 mod limits;
 mod messages;

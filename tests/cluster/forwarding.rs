@@ -89,7 +89,15 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
         Box::new(move || {
             let response = session.query(&add_cent(card + 5));
             assert!(response.starts_with("C UPDATE 1"), "{response}");
-            1
+            session.pipeline(&[&add_cent(card + 5)[..]; 2]);
+            assert_eq!(session.sync(), "1; 2; C UPDATE 1; 1; 2; C UPDATE 1; Z I");
+            // Returned rows do not survive a failover, but the client learns that the write has committed.
+            let response = session.query(&format!("{} RETURNING card_id", add_cent(card + 5)));
+            let is_lost = response.starts_with("E 40003: the request was committed");
+            assert!(is_lost || response == format!("T; D {}; C UPDATE 1; Z I", card + 5), "{response}");
+            let response = session.query(&format!("CALL RechargeCard({}, 1, 4)", card + 5));
+            assert!(response.ends_with("C CALL; Z I"), "{response}");
+            5
         }),
     ]
 }
@@ -206,18 +214,41 @@ fn postgres_sessions_work_on_every_node_across_leader_change() {
         );
     };
     check("SET application_name = 'report'", "C SET");
+    check("SET TIME ZONE 'Asia/Tokyo'", "S TimeZone Asia/Tokyo");
     check("DECLARE ids CURSOR WITH HOLD FOR SELECT card_id FROM cards ORDER BY 1", "C DECLARE");
     check("FETCH 1 FROM ids", "D 1");
     transfer(&cluster.nodes[leader], &((leader + 1) % 3).to_string());
     check("FETCH 1 FROM ids", "D 2");
     check("SELECT current_setting('application_name')", "D report");
     check("SELECT COUNT(*) FROM pg_stat_activity WHERE application_name = 'report'", "D 3");
+    check("SELECT date_trunc('day', to_timestamp(0))", "D 1970-01-01 00:00:00+09");
+    check("SELECT INTERVAL '1 day 25 hours'", "D 1 day 25:00:00");
     check("SELECT nothing FROM cards", "E 42703 at 8");
     let values = "NULL, true, 1.5, 2.5::float, INTERVAL '1 month', ARRAY['é', NULL], '\\x01'::bytea";
     check(
         &format!("SELECT {values}, TIMESTAMP '2024-01-02 03:04:05', * FROM cards ORDER BY card_id"),
         "SELECT 20",
     );
+    sessions[0]
+        .query("CREATE PROCEDURE fail() LANGUAGE plpgsql AS 'BEGIN RAISE INFO ''a''; RAISE ''b''; END'");
+    for session in &mut sessions {
+        assert_eq!(session.query("CALL fail()"), "N 00000: a; E P0001: b; Z I");
+        let reply = session.query("BEGIN; CALL cards.select(1); CALL cards.delete(1)");
+        assert!(reply.contains("C CALL; E 25006"), "{reply}");
+        session.query("ROLLBACK");
+    }
+    sessions[0].query("CREATE TABLE loaded (id INTEGER NOT NULL PRIMARY KEY)");
+    let rows = String::from_iter((0..4_000).map(|id| format!("{id}\n")));
+    for session in &mut sessions {
+        assert!(
+            session.copy("loaded FROM STDIN", &format!("{rows}7\n")).contains("line 4001: duplicate key")
+        );
+        assert_eq!(session.copy("loaded FROM STDIN", &rows), "G; C COPY 4000; Z I");
+        session.pipeline(&["DELETE FROM loaded"]);
+        session.send("H", "");
+        assert_eq!(session.replies_until("CE"), ["1", "2", "C DELETE 4000"]);
+        assert_eq!(session.sync(), "Z I");
+    }
 }
 
 #[test]

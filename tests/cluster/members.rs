@@ -122,7 +122,7 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     cluster.nodes[2].restart();
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
-    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 5):"));
+    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 6):"));
 }
 
 #[test]

@@ -1,11 +1,14 @@
 """Tests unmodified Python PostgreSQL drivers, SQLAlchemy and pandas. The argument is the server URL."""
 
+import asyncio
 import io
 import sys
-from datetime import date, datetime, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
+from uuid import UUID
 
 import adbc_driver_postgresql.dbapi as adbc
+import asyncpg
 import pandas
 import psycopg
 import psycopg2
@@ -108,6 +111,34 @@ def arrow():
         equal(connection.adbc_get_table_schema("notes").names, ["id", "words", "written"])
 
 
+async def asyncpg_arrays():
+    """asyncpg looks up each array type in pg_type, and resets a connection when it returns to the pool."""
+    samples = [
+        ("bool", True),
+        ("int2 int4 int8 oid", 7),
+        ("float4 float8", 0.5),
+        ("numeric", Decimal("1.50")),
+        ("text varchar name", 'a "b"'),
+        ("bytea", b"\x00\xff"),
+        ("uuid", UUID(int=1)),
+        ("json jsonb", '{"a": [1.0]}'),
+        ("date", date(1999, 12, 31)),
+        ("time", time(1, 2, 3)),
+        ("timestamp", datetime(2026, 3, 1)),
+        ("timestamptz", OPENED),
+        ("interval", timedelta(days=3, seconds=5)),
+    ]
+    async with asyncpg.create_pool(URL, min_size=1, max_size=1) as pool:
+        equal(tuple(await pool.fetchrow("SELECT * FROM accounts WHERE id = ANY($1)", [1])), ANN)
+        for name, value in [(name, value) for names, value in samples for name in names.split()]:
+            async with pool.acquire() as connection:
+                statement = await connection.prepare(f"SELECT $1::{name}[], $2::{name}")
+                equal([parameter.name for parameter in statement.get_parameters()], [f"{name}[]", name])
+                for array in [[value, None], [], None]:
+                    equal(tuple(await statement.fetchrow(array, value)), (array, value))
+
+
+asyncio.run(asyncio.wait_for(asyncpg_arrays(), 120))
 psycopg_3()
 psycopg_2()
 reflection("psycopg2")

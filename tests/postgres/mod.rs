@@ -1,5 +1,7 @@
 //! The PostgreSQL port: its wire protocol, and the catalog queries of the tools listed in `tools.txt`.
 
+mod call;
+mod ingest;
 mod protocol;
 
 use crate::support::{

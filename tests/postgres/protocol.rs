@@ -49,8 +49,8 @@ fn rollback_never_appears_to_undo_committed_write() {
         client.bind("", &format!("INSERT INTO notes (id) VALUES ({id})"));
         client.execute("", 0);
     }
-    assert_like(&client.sync(), "1; 2; C INSERT 0 1; 1; 2; E 23505…NOT ROLLED BACK: 1 earlier…; Z I");
-    run_script(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; D 2; C SELECT 2; Z I")]);
+    assert_like(&client.sync(), "1; 2; E 23505: statement 2 of the batch…whole batch was rolled back; Z I");
+    run_script(&mut client, &[("SELECT id FROM notes ORDER BY id", "T; D 1; C SELECT 1; Z I")]);
 }
 
 #[test]
@@ -62,7 +62,7 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
             (" ; -- nothing", "I; Z I"),
             ("SELECT 'ä';\nSELECT 'ö',\n  nothing FROM notes", "T; D ä; C SELECT 1; E 42703 at 27:…; Z I"),
             ("SHOW nothing", "E 42704…; Z I"),
-            ("SET TIME ZONE 'Europe/Vienna'", "N 01000: TimeZone remains UTC…; C SET; Z I"),
+            ("SET TIME ZONE 'Europe/Vienna'", "C SET; S TimeZone Europe/Vienna; Z I"),
             ("SET client_encoding TO latin1", "E 0A000…; Z I"),
             ("BEGIN; SET statement_timeout = '9s'; SAVEPOINT a; SET statement_timeout = 8000", "…; Z T"),
             ("SELECT 1 / 0", "E 22012…; Z E"),
@@ -76,7 +76,10 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
             ("MOVE 2 IN a; FETCH 2 a", "C MOVE 2; T; D 3; D 4; C FETCH 2; Z I"),
             ("FETCH PRIOR FROM a", "E 0A000…; Z I"),
             ("FETCH ALL FROM a", "T; D 5; C FETCH 1; Z I"),
-            ("DISCARD ALL; SHOW statement_timeout; CLOSE a", "C DISCARD ALL; T; D 0; C SHOW; E 34000…; Z I"),
+            (
+                "DISCARD ALL; SHOW statement_timeout; CLOSE a",
+                "C DISCARD ALL; T; D 10000ms; C SHOW; E 34000…; Z I",
+            ),
             (
                 "COPY (SELECT name, photo FROM accounts ORDER BY id) TO STDOUT",
                 "H; d Ann\t\\\\x00ff\n; d B\\to,\"b\"\t\\N\n; c; C COPY 2; Z I",
@@ -85,7 +88,7 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
                 "COPY public.notes (id, words) TO STDOUT (FORMAT csv, HEADER)",
                 "H; d id,words\n; c; C COPY 0; Z I",
             ),
-            ("COPY notes FROM STDIN", "E 0A000…tollgate load…; Z I"),
+            ("COPY notes TO STDOUT (QUOTE 'x')", "E 0A000…require FORMAT csv; Z I"),
         ],
     );
     client.bind("p", "SELECT * FROM generate_series(1, 3)");
@@ -123,6 +126,20 @@ fn query_stops_on_cancel_or_timeout() {
     run_script(
         &mut client,
         &[("SELECT 1", "T; D 1; …"), ("SET statement_timeout = 20", "…"), (ENDLESS, "E 57014…; Z I")],
+    );
+}
+
+#[test]
+fn statement_timeout_replaces_the_default_limit() {
+    let (_server, mut client) = start();
+    run_script(
+        &mut client,
+        &[
+            ("SET statement_timeout = '1.5 min'; SHOW statement_timeout", "…; D 90s; …"),
+            ("SET statement_timeout = -1", "E 22023…"),
+            ("BEGIN; SET LOCAL statement_timeout = 20; SELECT pg_sleep(1000)", "…E 57014…; Z E"),
+            ("ROLLBACK; SET statement_timeout = 0; SELECT pg_sleep(10.1)", "…; C SELECT 1; Z I"),
+        ],
     );
 }
 
@@ -187,4 +204,38 @@ fn port_in_use_fails_startup_only_if_configured() {
     let node = start(None).unwrap();
     assert_like(&PostgresClient::connect(node.postgres_address).query("SELECT 1"), "T; D 1; …");
     node.stop();
+}
+
+#[test]
+fn settings_that_change_results_are_honored_or_rejected() {
+    let (server, _) = start();
+    let connect = |parameter: &str| {
+        let mut client = PostgresClient::open(server.postgres);
+        client.send("", format!("\0\x03\0\0user\0ann\0{parameter}\0\0"));
+        (client.replies().join("; "), client)
+    };
+    assert_like(&connect("TimeZone\0GMT-01:00").0, "…S TimeZone GMT-01:00…Z I");
+    assert_like(&connect("TimeZone\0Nowhere").0, "…E 22023…");
+    let (greeting, mut client) = connect("options\0-c timezone=asia/tokyo --DateStyle=ISO,\\ MDY");
+    assert_like(&greeting, "…S TimeZone Asia/Tokyo…Z I");
+    client.bind("", "SELECT to_timestamp(0)");
+    client.execute("", 0);
+    assert_like(&client.sync(), "…D 1970-01-01 09:00:00+09; C SELECT 1; Z I");
+    run_script(
+        &mut client,
+        &[
+            ("BEGIN; SET LOCAL timezone = -7", "…S TimeZone <-07>+07; Z T"),
+            ("COPY (SELECT to_timestamp(0)) TO STDOUT", "H; d 1969-12-31 17:00:00-07\n…"),
+            ("COMMIT", "C COMMIT; S TimeZone Asia/Tokyo; Z I"),
+            ("SELECT hour(timestamp '2024-03-05 10:00'), hour(to_timestamp(0))", "T; D 10|0;…"),
+            ("SELECT dateadd(HOUR, 1, date '2024-03-05')", "T; D 2024-03-05 01:00:00;…"),
+            ("SET DateStyle = ISO, DMY", "E 0A000…"),
+            ("SET IntervalStyle = sql_standard", "E 0A000…"),
+            ("SET IntervalStyle = iso_8601", "N 01000: IntervalStyle remains postgres…; C SET; Z I"),
+            ("SET extra_float_digits = 0", "E 0A000…"),
+            ("SET bytea_output = escape", "E 0A000…"),
+            ("SET search_path = other", "E 0A000…"),
+            ("SET search_path = other, public; SET extra_float_digits = 3", "C SET; C SET; Z I"),
+        ],
+    );
 }

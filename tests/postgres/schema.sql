@@ -4,7 +4,7 @@ CREATE TABLE accounts (
   tier TINYINT,
   balance DECIMAL,
   score FLOAT,
-  opened TIMESTAMP,
+  opened TIMESTAMPTZ,
   photo VARBINARY(16),
   CONSTRAINT accounts_key PRIMARY KEY (id),
   CONSTRAINT accounts_once UNIQUE (id, name)
@@ -13,4 +13,4 @@ PARTITION TABLE accounts ON COLUMN id;
 CREATE INDEX accounts_by_tier ON accounts (tier, opened);
 CREATE VIEW tiers (tier, members) AS SELECT tier, COUNT(*) FROM accounts GROUP BY tier;
 CREATE STREAM notices PARTITION ON COLUMN id (id BIGINT NOT NULL, words VARCHAR(100));
-CREATE TABLE notes (id INTEGER NOT NULL, words VARCHAR(100), written TIMESTAMP, PRIMARY KEY (id));
+CREATE TABLE notes (id INTEGER NOT NULL, words VARCHAR(100), written TIMESTAMPTZ, PRIMARY KEY (id));

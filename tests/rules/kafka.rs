@@ -45,7 +45,7 @@ fn produce_to(server: &Server, topic: &str, records: &[Json], in_order: bool) {
 }
 
 /// Reads `count` records from the start of a topic, and asserts that no more are pending.
-pub(super) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
+pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessage> {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", server.kafka.to_string()).set("group.id", "rules");
     let consumer: BaseConsumer = config.create().expect("a consumer");

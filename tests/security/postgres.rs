@@ -39,3 +39,48 @@ fn permissions_filter_rows_and_catalog() {
     administer(&server, "POST", "/api/v1/users/clerk", &json!({ "disabled": true }));
     assert_eq!(clerk.query("FETCH c"), "E 28000: user clerk is disabled or removed");
 }
+
+#[test]
+fn writes_do_not_reveal_protected_data() {
+    let server = Server::with(&secured());
+    let schema = "CREATE TABLE people (id INTEGER NOT NULL PRIMARY KEY, email VARCHAR(40) PERSONAL);
+        CREATE TABLE copies (text VARCHAR(40));
+        CREATE STREAM news (text VARCHAR(9)); CREATE TOPIC USING STREAM news ALLOW vip";
+    run_sql(&server, schema);
+    add_user_with(&server, "clerk", &["SQLREAD"]);
+    add_user_with(&server, "loader", &["SQLREAD", "SQL"]);
+    assert!(postgres(&server, "clerk").copy("copies FROM STDIN", "a\n").starts_with("E 42501"));
+    let mut loader = postgres(&server, "loader");
+    loader.pipeline(&[
+        "INSERT INTO people VALUES (1, 'ann@mail.example') RETURNING email",
+        "SELECT * FROM people",
+    ]);
+    let response = loader.sync();
+    assert!(response.ends_with("C SELECT 1; Z I") && !response.contains("ann@mail"), "{response}");
+    for text in [
+        "INSERT INTO people VALUES (1) ON CONFLICT (id) DO UPDATE SET email = '' WHERE people.email > 'a'",
+        "INSERT INTO copies VALUES ('') RETURNING (SELECT email FROM people)",
+        "INSERT INTO news VALUES ('') RETURNING *",
+        "UPDATE copies SET text = email FROM people",
+        "DELETE FROM copies USING news",
+        "DELETE FROM people RETURNING email",
+        "SELECT * FROM news",
+    ] {
+        assert!(loader.query(text).starts_with("E 42501"), "{text}");
+        loader.pipeline(&["INSERT INTO copies VALUES ('')", text]);
+        assert!(loader.sync().starts_with("1; 2; E 42501"), "{text}");
+    }
+}
+
+#[test]
+fn call_needs_only_permission_for_the_procedure() {
+    let server = Server::with(&secured());
+    run_sql(&server, "CREATE PROCEDURE answer(OUT n int) LANGUAGE plpgsql AS $$ BEGIN n := 42; END $$");
+    add_user_with(&server, "clerk", &["SQL"]);
+    add_user_with(&server, "app", &["call:answer"]);
+    assert!(postgres(&server, "clerk").query("CALL answer(NULL)").starts_with("E 42501"));
+    let mut app = postgres(&server, "app");
+    assert_eq!(app.query("CALL answer(NULL)"), "T; D 42; C CALL; Z I");
+    app.pipeline(&["CALL RechargeCard(1, 1)"]);
+    assert!(app.sync().starts_with("E 42501"));
+}

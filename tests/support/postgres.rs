@@ -11,7 +11,7 @@ pub(crate) fn start() -> (Server, PostgresClient) {
     let server = Server::with(&Settings { partitions: 2, ..Settings::default() });
     let mut client = PostgresClient::connect(server.postgres);
     let response = client.query(include_str!("../postgres/schema.sql"));
-    assert!(response.starts_with("C CREATE TABLE; C PARTITION; C CREATE INDEX"), "{response}");
+    assert_like(&response, "N 01000: …NUMERIC column BALANCE…; C CREATE TABLE; C PARTITION; C CREATE INDEX…");
     assert_eq!(client.query(ROWS), "C INSERT 0 1; C INSERT 0 1; Z I");
     (server, client)
 }

@@ -110,10 +110,15 @@ impl PostgresClient {
 
     /// Reads replies until `ReadyForQuery` or the end of the connection.
     pub(crate) fn replies(&mut self) -> Vec<String> {
+        self.replies_until("Z")
+    }
+
+    /// Reads replies until one has a type in `kinds`, or until the end of the connection.
+    pub(crate) fn replies_until(&mut self, kinds: &str) -> Vec<String> {
         let mut lines = Vec::new();
         while let Some((kind, body)) = self.receive() {
             lines.push(line(kind, &body));
-            if kind == b'Z' {
+            if kinds.contains(char::from(kind)) {
                 break;
             }
         }
@@ -134,6 +139,22 @@ impl PostgresClient {
 
     pub(crate) fn execute(&mut self, portal: &str, rows_max: u32) {
         self.send("E", [portal.as_bytes(), &[0], &rows_max.to_be_bytes()].concat());
+    }
+
+    /// Sends Parse, Bind and Execute for each statement.
+    pub(crate) fn pipeline(&mut self, statements: &[&str]) {
+        for text in statements {
+            self.bind("", text);
+            self.execute("", 0);
+        }
+    }
+
+    /// Sends a COPY statement that continues with `text`, followed by its data, and returns the replies.
+    pub(crate) fn copy(&mut self, text: &str, data: &str) -> String {
+        self.send("Q", format!("COPY {text}\0"));
+        self.send("d", data);
+        self.send("c", "");
+        self.replies().join("; ")
     }
 
     pub(crate) fn sync(&mut self) -> String {

@@ -115,3 +115,15 @@ fn long_lookup_falls_back_to_read_snapshot() {
     );
     assert!(rejection.contains("a transaction may examine at most 2000000 rows"), "{rejection}");
 }
+
+#[test]
+fn returning_works_in_procedures_and_ad_hoc() {
+    let ddl = "CREATE TABLE hits (id INTEGER NOT NULL PRIMARY KEY, n BIGINT);
+        PARTITION TABLE hits ON COLUMN id;
+        CREATE PROCEDURE Hit PARTITION ON TABLE hits COLUMN id AS
+            INSERT INTO hits VALUES (?, ?)
+            ON CONFLICT (id) DO UPDATE SET n = hits.n + excluded.n RETURNING n;";
+    let mut server = Server::with(Registry::new().schema("test", ddl, []).unwrap());
+    assert_eq!(["2", "3"].map(|n| call(&mut server, "Hit", &["7", n])), ["N\n  2\n", "N\n  5\n"]);
+    assert_eq!(server.sql("DELETE FROM hits RETURNING *"), "ID | N\n  7 | 5\n");
+}

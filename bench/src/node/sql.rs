@@ -38,10 +38,13 @@ const DDL: &str = "
         FROM cards c LEFT JOIN stations s ON s.station_id = $3 WHERE card_id = $1;
     END;";
 
-/// The name, parameter count and report label of each Rust procedure.
-const PROCEDURES: [(&str, usize, &str); 2] = [
-    ("TopUp", 2, "read and update one row by key"),
-    ("RechargeCard", 3, "RechargeCard: a join, an update and an alert"),
+const PLPGSQL: &str = include_str!("../../../examples/plpgsql/recharge_card.sql");
+
+/// The names of each Rust procedure and its equivalent, their parameter count and the report label.
+const PROCEDURES: [([&str; 2], usize, &str); 3] = [
+    (["TopUp", "TopUpBySql"], 2, "read and update one row by key"),
+    (["RechargeCard", "RechargeCardBySql"], 3, "RechargeCard: a join, an update and an alert"),
+    (["RechargeCard", "recharge_card"], 3, "RechargeCard in PL/pgSQL, with all of its checks"),
 ];
 
 const CALLS: u64 = 1_000_000;
@@ -156,12 +159,13 @@ fn procedures(history: &History, options: &Options) -> anyhow::Result<Vec<(&'sta
     ensure!(tollgate_binary.exists(), "{path} not found; run `cargo build --release --example top_up`");
     let node = history.start(&Options { tollgate_binary, ..options.clone() })?;
     node.sql(DDL)?;
+    node.sql(PLPGSQL)?;
     let mut stream = TapStream::new(history.seed, history.population);
     let plan = ClosedLoop { window: node.concurrency().window, seconds: 10.0, max_calls: CALLS };
     let mut rates = PROCEDURES.map(|(_, _, label)| (label, [0.0; 2]));
-    for ((name, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
-        for (suffix, rate) in ["", "BySql"].into_iter().zip(rates) {
-            let codec = || Box::new(RechargeCodec { procedure: format!("{name}{suffix}"), parameters });
+    for ((names, parameters, _), (_, rates)) in PROCEDURES.into_iter().zip(&mut rates) {
+        for (name, rate) in names.into_iter().zip(rates) {
+            let codec = || Box::new(RechargeCodec { procedure: name.to_string(), parameters });
             let connect = |_| Connection::new(node.connect()?, codec());
             let mut connections =
                 (0..Tollgate::CONNECTIONS).map(connect).collect::<anyhow::Result<Vec<_>>>()?;

@@ -69,11 +69,16 @@ pub(super) const VALUE: Decoder = Decoder {
     target: |bytes| {
         let [choice, bytes @ ..] = bytes else { return "no value".to_string() };
         let format = if *choice < 128 { Format::Binary } else { Format::Text };
-        let outcome = value::read(bytes, TYPES[usize::from(*choice) % TYPES.len()], format);
+        let outcome = value::read(
+            bytes,
+            TYPES[usize::from(*choice) % TYPES.len()],
+            format,
+            &tollgate_sql::postgres::UTC,
+        );
         for (datum, format) in
             outcome.iter().flat_map(|datum| [(datum, Format::Text), (datum, Format::Binary)])
         {
-            value::write(&mut Vec::new(), datum, SqlType::of(datum), format);
+            value::write(&mut Vec::new(), datum, SqlType::of(datum), format, &tollgate_sql::postgres::UTC);
         }
         outcome_of(outcome)
     },

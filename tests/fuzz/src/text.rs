@@ -253,8 +253,15 @@ fn sql_text(bytes: &[u8]) -> String {
         Err(error) => return error.to_string(),
     };
     let watch = &mut small_budget();
-    let environment =
-        &mut Environment { parameters: &[], now_us: 0, ring: None, memory_bytes: 1 << 20, watch };
+    let environment = &mut Environment {
+        parameters: &[],
+        now_us: 0,
+        random: tollgate_sql::Random::new(1),
+        clock: None,
+        ring: None,
+        memory_bytes: 1 << 20,
+        watch,
+    };
     let context = PlanContext { values: Some(&[]), ..PlanContext::new(catalog) };
     let mut run = |statement| match statement {
         Statement::Query(query) => {
@@ -401,6 +408,7 @@ pub(super) const CSV: Decoder = Decoder {
             declared_type,
             default: None,
             default_now: false,
+            has_postgres_input: false,
         };
         let columns: Vec<DeclaredField> = (0..).zip(types).map(column).collect();
         let rows = rows_of_csv(&columns, bytes);

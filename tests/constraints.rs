@@ -1,0 +1,67 @@
+//! CHECK constraints and PostgreSQL column types outside SQL: procedures, schema files and restarts.
+
+use crate::support::{Server, Settings, http, postgres_client::PostgresClient};
+use serde_json::{Value as Json, json};
+use std::fs;
+use tollgate_schema::value::Value;
+
+fn sql(server: &Server, text: &str) -> Json {
+    let body = json!({ "sql": text }).to_string();
+    let reply = http::post(server.http, "/api/v1/sql", "application/json", &body).unwrap();
+    assert_eq!(reply.status, 200, "{text}: {}", reply.body);
+    serde_json::from_str::<Json>(&reply.body).unwrap()["results"][0].take()
+}
+
+/// Calls a procedure on the VoltDB port and returns its error, which is empty on success.
+fn call(server: &Server, procedure: &str, values: &[&str]) -> String {
+    let values = Vec::from_iter(values.iter().map(|value| Value::from(*value)));
+    let response = server.connect().call(procedure, &values).unwrap();
+    if response.is_success() { String::new() } else { response.status_text }
+}
+
+#[test]
+fn procedures_obey_types_and_constraints_after_restart() {
+    let mut server = Server::with(&Settings::default());
+    let created = PostgresClient::connect(server.postgres).query(
+        "CREATE TABLE fees (id int PRIMARY KEY, fee numeric(4, 2) CHECK (fee > 0), due date, extra jsonb);
+         CREATE VIEW thirds AS SELECT sum(id::bigint) / 3 AS third, sum(fee) AS fee FROM fees",
+    );
+    assert!(created.contains("not materialized"), "{created}");
+    server.kill();
+    server.restart();
+    for (fee, extra, expected) in [
+        ("0.004", "{}", "violates check constraint \"fees_fee_check\""),
+        ("99.995", "{}", "out of range for NUMERIC(4, 2)"),
+        ("1", "{", "FEES.EXTRA requires a valid"),
+    ] {
+        let error = call(&server, "FEES.upsert", &["1", fee, "2026-03-02", extra]);
+        assert!(error.contains(expected), "{error}");
+    }
+    assert_eq!(call(&server, "FEES.insert", &["1", "1.095", "2026-03-02 10:00:00", r#"{"b":1,"a":2}"#]), "");
+    let stored = PostgresClient::connect(server.postgres)
+        .query("SELECT fee::text, due::timestamp::text, extra::text FROM fees");
+    assert!(stored.contains(r#"1.10|2026-03-02 00:00:00|{"a": 2, "b": 1}"#), "{stored}");
+    let thirds = server.connect().call("@AdHoc", &[Value::from("SELECT third FROM thirds")]).unwrap();
+    assert_eq!(thirds.into_first_table().rows[0][0].to_string(), "0.333333333333");
+}
+
+#[test]
+fn schema_file_check_waits_until_existing_rows_satisfy_it() {
+    let shell = "test -e shop.sql || echo 'CREATE TABLE w (n INTEGER);' > shop.sql";
+    let mut server =
+        Server::with(&Settings { keys: "schema = [\"shop.sql\"]\n", shell, ..Settings::default() });
+    sql(&server, "INSERT INTO w VALUES (-1)");
+    server.kill();
+    let schema = "CREATE TABLE w (n INTEGER CHECK (n > 0) CHECK (unknown_function(n)) CHECK (n < 9));";
+    fs::write(server.data_directory().with_file_name("shop.sql"), schema).unwrap();
+    server.restart();
+    assert_eq!(call(&server, "W.insert", &["-2"]), "");
+    assert!(call(&server, "W.insert", &["9"]).contains("\"w_n_check2\""));
+    for warning in ["W_N_CHECK of W is not applied: existing rows", "W_N_CHECK1 of W is not applied"] {
+        crate::support::wait::until(|| server.log().contains(warning).then_some(())).expect(warning);
+    }
+    sql(&server, "DELETE FROM w");
+    server.kill();
+    server.restart();
+    assert!(call(&server, "W.insert", &["-2"]).contains("\"w_n_check\""));
+}
