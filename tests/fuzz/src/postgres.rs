@@ -83,6 +83,8 @@ pub(super) const VALUE: Decoder = Decoder {
         outcome_of(outcome)
     },
     seeds: || {
+        // The first lookup builds the process-wide index of zone names, which is not a cost of the input.
+        tollgate_sql::postgres::datetime::find_zone("Europe/Vienna").expect("the zone exists");
         let seeds: [&[u8]; 7] = [
             b"\x09\0\0\0\x01",
             b"\x0a\0\0\0\x01\0\0\0\0",
