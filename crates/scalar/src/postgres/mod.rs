@@ -1,8 +1,8 @@
 //! PostgreSQL's functions, operators, casts and text formats.
 //!
-//! Each module lists its overloads in [`Table`]s, with the signatures that they have in PostgreSQL, and
+//! Each module lists its overloads in `Table`s, with the signatures that they have in PostgreSQL, and
 //! [`resolve`] picks among them. An operator is named by its symbol, and a cast by its context, such as
-//! [`IMPLICIT`]. See the `overload` module for the format of signatures.
+//! `IMPLICIT`. See the `overload` module for the format of signatures.
 
 pub mod array;
 mod cast;
