@@ -90,5 +90,5 @@ fn files_round_trip_across_restart() {
     server.kill();
     server.restart();
     run(&server, &["sql", "SELECT * FROM riders WHERE trusted", "--output", csv]);
-    assert_eq!(fs::read_to_string(csv).unwrap(), format!("RIDER_ID,TRUSTED\n{RIDER},true\n"));
+    assert_eq!(fs::read_to_string(csv).unwrap(), format!("rider_id,trusted\n{RIDER},true\n"));
 }

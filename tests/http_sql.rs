@@ -2,7 +2,7 @@
 
 use crate::support::{
     Server, Settings, http,
-    lake::{TWO_THINGS, settings, sql},
+    lake::{settings, sql},
     line,
 };
 use serde_json::{Value as Json, json};
@@ -20,7 +20,10 @@ fn post_sql(server: &Server, body: &Json) -> http::Reply {
 #[test]
 fn sql_over_http_and_mcp() {
     let server = Server::with(&settings(String::new()));
-    let changes = post_sql(&server, &json!({ "sql": TWO_THINGS })).json();
+    let inserts = r#"INSERT INTO things (id) VALUES (2);
+        INSERT INTO things VALUES (1, -127, 300, 9007199254740993, 0.5, -1.25, 'Zürich, "HB"', '\x00ff',
+            '1970-01-01 00:00:01.000005')"#;
+    let changes = post_sql(&server, &json!({ "sql": inserts })).json();
     assert_eq!(changes["results"], json!([{ "changed_rows": 1 }, { "changed_rows": 1 }]));
     json_and_csv(&server);
     error_responses(&server);
@@ -34,14 +37,14 @@ fn json_and_csv(server: &Server) {
     let result = &response["results"][0];
     assert_eq!(result["columns"][5], json!({ "name": "exact", "type": "DECIMAL" }));
     let big = 9_007_199_254_740_993_i64;
-    let first = json!([1, -127, 300, big, 0.5, "-1.250000000000", "Zürich, \"HB\"", "00FF", 1_000_005]);
+    let first = json!([1, -127, 300, big, 0.5, "-1.25", "Zürich, \"HB\"", "00FF", 1_000_005]);
     assert_eq!(result["rows"], json!([first, [2, null, null, null, null, null, null, null, null]]));
     assert!(response["age_ms"].is_u64(), "{response}");
-    let csv = "id,tiny,small,big,ratio,exact,words,octets,moment\r\n1,-127,300,9007199254740993,0.5,-1.250000000000,\
+    let csv = "id,tiny,small,big,ratio,exact,words,octets,moment\r\n1,-127,300,9007199254740993,0.5,-1.25,\
                \"Zürich, \"\"HB\"\"\",00FF,1970-01-01 00:00:01.000005\r\n2,,,,,,,,\r\n";
     assert_eq!(post(server, "/api/v1/sql", "application/json;q=0.5, text/csv", &all).body, csv);
-    let money = json!({ "sql": "SELECT ? + ? AS total", "parameters": [0.1, 0.2], "conventions": "voltdb" });
-    assert_eq!(post(server, "/api/v1/sql", "text/*", &money).body, "TOTAL\r\n0.300000000000\r\n");
+    let money = json!({ "sql": "SELECT ? + ? AS total", "parameters": [0.1, 0.2] });
+    assert_eq!(post(server, "/api/v1/sql", "text/*", &money).body, "total\r\n0.3\r\n");
     assert_eq!(post(server, "/api/v1/sql?format=csv", "application/json", &all).body, csv);
 }
 
@@ -140,37 +143,37 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
 }
 
 #[test]
-fn values_keep_their_native_representation() {
+fn postgresql_types_have_json_representations() {
     let server = Server::with(&settings(String::new()));
     let run = |text: &str, parameters: Json| {
         let reply = post_sql(&server, &json!({ "sql": text, "parameters": parameters }));
         assert_eq!(reply.status, 200, "{text}: {}", reply.body);
         reply.json()["results"][0]["rows"][0].clone()
     };
-    for _ in 0..2 {
-        run(
-            "CREATE TABLE fees (id INTEGER, cents BIGINT, tag VARBINARY(4), paid TIMESTAMP, fee DECIMAL(4, 1))",
-            json!([]),
-        );
-    }
-    run("INSERT INTO fees VALUES (1, 3, ?, ?, 1.25), (2, 4, X'01', 7, 0)", json!(["00FF", 5]));
-    let found = run("SELECT * FROM fees WHERE tag = ? AND paid IN ?", json!(["00FF", [5, 6]]));
-    assert_eq!(found, json!([1, 3, "00FF", 5, "1.250000000000"]));
+
+    run(
+        "CREATE TABLE fees (id INTEGER, cents BIGINT, tag BYTEA, paid TIMESTAMP, fee DECIMAL(4, 1))",
+        json!([]),
+    );
+    run(
+        "INSERT INTO fees VALUES (1, 3, ?, ?, 1.25), (2, 4, NULL, NULL, 0)",
+        json!(["\\x00ff", "1970-01-01 00:00:00.000005"]),
+    );
+    let found = run(
+        "SELECT * FROM fees WHERE tag = decode(?, 'hex') AND paid = to_timestamp(MICROS, ?) AND id IN ?",
+        json!(["00FF", 5, [1, 6]]),
+    );
+    assert_eq!(found, json!([1, 3, "00FF", 5, "1.3"]));
+
     for (expression, expected) in [
-        ("COALESCE(SUM(cents), 0) + 16", json!(23)),
-        ("0x1f", json!("1F")),
-        ("SUM(cents) / COUNT(*)", json!("3.500000000000")),
-        ("14 / NULLIF(ABS(-SUM(cents)) + 1, 0)", json!("1.750000000000")),
-        ("(SELECT total / 2 FROM (SELECT SUM(cents) * 3 AS total FROM fees) t)", json!("10.500000000000")),
+        ("COALESCE(SUM(cents), 0) + 16", json!("23")),
+        ("SUM(cents) / COUNT(*)", json!("3.5000000000000000")),
         ("SUM(cents)::BIGINT / 2", json!(3)),
         ("SUM(CASE WHEN cents > 3 THEN 1 ELSE id * 2 END) / 2", json!(1)),
-        ("MAX(id) * 2000000000", json!(4_000_000_000_i64)),
-        ("FLOOR(9007199254740993)", json!(9_007_199_254_740_993_i64)),
-        ("EXTRACT(YEAR FROM MAX(paid))", json!(1970)),
-        ("1 << 40", json!(1_i64 << 40)),
-        ("STRING_AGG(id, ',' ORDER BY id) FILTER (WHERE NOT MIGRATING)", json!("1,2")),
-        ("STDDEV_POP(cents)", json!(0.5)),
-        ("MAX(paid) + INTERVAL 1 SECOND", json!(1_000_007)),
+        ("EXTRACT(YEAR FROM MAX(paid))", json!("1970")),
+        ("MAX(paid) + INTERVAL '1 second'", json!(1_000_005)),
+        ("MAX(paid)::DATE + 1", json!(86_400_000_000_i64)),
+        ("ARRAY_AGG(fee ORDER BY id)", json!(["1.3", "0.0"])),
     ] {
         assert_eq!(run(&format!("SELECT {expression} FROM fees"), json!([]))[0], expected, "{expression}");
     }

@@ -117,6 +117,7 @@ class ClientTest(unittest.TestCase):
         decisions = self.client.decide_frame("/pay", later, dry_run=True)
         self.assertEqual(list(decisions.loc[0, ["action", "features.frauds"]]), ["BLOCK", 2])
         self.assertEqual(len(self.client.query("SELECT * FROM payments")), 3)
+        self.assertEqual(self.client.query("SELECT CAST(? AS bytea)", [b"\xff"]).iat[0, 0], b"\xff")
         self.client.decide("/pay", later.iloc[0])
         self.assertEqual(self.client.explain(5)["action"], "BLOCK")
 

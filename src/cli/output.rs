@@ -15,6 +15,7 @@ use tollgate_schema::{
     codec::code,
     value::{Value, timestamp},
 };
+use tollgate_sql::SqlType;
 use tollgate_sys::logging;
 use tracing_subscriber::{
     field::MakeExt as _,
@@ -166,16 +167,22 @@ impl Grid {
 
 /// Formats a result table in aligned columns.
 pub(super) fn table_text(table: &ResultTable) -> String {
-    let heading = |(name, type_code): &(String, i8)| {
-        let right = !matches!(*type_code, code::STRING | code::TIMESTAMP | code::VARBINARY);
+    let heading = |(position, (name, type_code)): (usize, &(String, i8))| {
+        let right = text_type(table, position).is_some_and(SqlType::is_number)
+            || !matches!(*type_code, code::STRING | code::TIMESTAMP | code::VARBINARY);
         format!("{}{name}", if right { ">" } else { "" })
     };
-    let headings: Vec<String> = table.columns.iter().map(heading).collect();
+    let headings: Vec<String> = table.columns.iter().enumerate().map(heading).collect();
     let mut grid = Grid::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
     for row in &table.rows {
         grid.row(row.iter().zip(&table.columns).map(|(value, (_, code))| cell_text(value, *code)).collect());
     }
     format!("{}({})\n", grid.render(), counted(table.rows.len(), "row"))
+}
+
+/// Returns the type of a column whose values are in PostgreSQL's text format.
+pub(super) fn text_type(table: &ResultTable, position: usize) -> Option<SqlType> {
+    SqlType::postgres_named(table.text_types.get(&position)?)
 }
 
 /// Formats a value of a result column with the given type code.
@@ -289,7 +296,7 @@ mod tests {
             ],
             vec![Value::Null, Value::Null, Value::Null, Value::Null],
         ];
-        ResultTable { columns, rows }
+        ResultTable { columns, rows, ..ResultTable::default() }
     }
 
     #[test]
@@ -331,7 +338,11 @@ mod tests {
         let plain = "Zoë \"the gate\" \\ 改札 👩\u{200d}🚀";
         assert_eq!(sanitized(plain), plain);
         let columns = vec![(HOSTILE.to_string(), code::STRING)];
-        let table = ResultTable { columns, rows: vec![vec![Value::Varchar(HOSTILE.to_string())]] };
+        let table = ResultTable {
+            columns,
+            rows: vec![vec![Value::Varchar(HOSTILE.to_string())]],
+            ..ResultTable::default()
+        };
         assert!(!table_text(&table).contains(|c| c != '\n' && is_hidden(c)));
         let line = escape_json(&table_json(&table).to_string());
         assert!(!line.contains(is_hidden) && line.contains("\\u009b2J"), "{line}");

@@ -218,7 +218,7 @@ CREATE FUNCTION tax FROM METHOD a.B.tax\nEND_OF_IT\nfile rows.sql\nshow tables\n
         "rows.sql",
         "exec stalls.insert 1 'Ann''s, \"fish\"' 2.5 '2024-05-06';\nEXEC stalls.insert 2, NULL, NULL, 7;",
     );
-    let result = fixture.run(&["sql", "--file", "stalls.sql"]);
+    let result = fixture.run(&["sql", "--voltdb", "--file", "stalls.sql"]);
     assert!(
         result.code == 0 && result.err.contains("line 4, column 1: CREATE FUNCTION TAX is ignored"),
         "{result:?}"
@@ -259,7 +259,7 @@ fn schema(fixture: &Fixture) {
     assert_eq!(fixture.run(&["schema", "apply", "next.sql", "--drop"]).code, 0);
     assert_eq!(fixture.run(&["schema", "diff", "next.sql", "--drop"]).code, 0);
     let result = fixture.run(&["sql", "--csv", "SELECT * FROM stalls WHERE id = 2; DROP TABLE stalls"]);
-    assert!(result.out.starts_with("ID,NAME,SIZE,SINCE\n2,,4,"), "{result:?}");
+    assert!(result.out.starts_with("id,name,size,since\n2,,4,"), "{result:?}");
 }
 
 fn call(fixture: &Fixture) {

@@ -86,13 +86,13 @@ const checks = {
       page.waitForEvent("download"),
       press(page, page.getByRole("button", { name: "Download CSV" })),
     ]);
-    const lines = `CARD_ID,NAME,EXPIRES,BALANCE\r\n1,"'=1, ""Ann""",2030-01-02T03:04:05.000006Z,3000\r\n`;
+    const lines = `card_id,name,expires,balance\r\n1,"'=1, ""Ann""",2030-01-02T03:04:05.000006Z,3000\r\n`;
     assert.equal(fs.readFileSync(await file.path(), "utf8"), lines);
     const [parquet] = await Promise.all([
       page.waitForEvent("download"),
       press(page, page.getByRole("button", { name: "Download Parquet" })),
     ]);
-    assert.match(fs.readFileSync(await parquet.path(), "latin1"), /^PAR1.*=1, "Ann".*BALANCE.*PAR1$/s);
+    assert.match(fs.readFileSync(await parquet.path(), "latin1"), /^PAR1.*=1, "Ann".*balance.*PAR1$/s);
 
     await runSql(page, "SELECT nothing FROM cards");
     await page

@@ -2,6 +2,7 @@
 
 mod call;
 mod ingest;
+mod interfaces;
 mod protocol;
 
 use crate::support::{

@@ -20,9 +20,6 @@ CREATE TABLE kinds (id INTEGER NOT NULL, PRIMARY KEY (id));
 END
 :";
 
-pub(crate) const TWO_THINGS: &str = "INSERT INTO things (id) VALUES (2);
-    INSERT INTO things VALUES (1, -127, 300, 9007199254740993, 0.5, -1.25, 'Zürich, \"HB\"', x'00FF', 1000005)";
-
 pub(crate) fn settings(dynamic_sections: String) -> Settings {
     let keys = "schema = [\"lake.sql\"]\n";
     Settings { partitions: 2, keys, shell: MAKE_SCHEMA, dynamic_sections, ..Settings::default() }

@@ -108,7 +108,7 @@ fn taps_are_counted_exactly_across_steps_and_partial_responses() {
         let (at_us, station) = (MORNING_MS * 1000 + n / 7 * 700_000, n * n % 13);
         let (code, outcome) =
             (if n % 17 == 0 { -1 } else { 1 }, ["block", "reject", "accept"][n as usize % 3]);
-        rows.push(format!("({}, {at_us}, {station}, {code}, {n}, {})", n / 5 % 101, n % 3 - 1));
+        rows.push(format!("({}, '{}', {station}, {code}, {n}, {})", n / 5 % 101, iso(at_us), n % 3 - 1));
         for (seconds, totals) in expected.iter_mut().filter(|_| code == 1 && range.contains(&at_us)) {
             let key =
                 [iso(at_us - at_us % (*seconds * 1_000_000)), format!("S{station}"), outcome.to_string()];

@@ -193,8 +193,10 @@ fn taps_with_equal_times_are_paged_and_exported() {
     let server = Server::with(&Settings::default());
     line::load(&server);
     let time_us = |number: i64| (MORNING_MS + number / 100) * 1000;
-    let rows =
-        Vec::from_iter((0..900).map(|n| format!("({}, {}, {}, 1, 250, 1)", n % 40, time_us(n), 1 + n % 3)));
+    let rows = Vec::from_iter((0..900).map(|number| {
+        let time = tollgate_schema::timestamp::Display(time_us(number));
+        format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
+    }));
     post(&server, "sql", json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }));
     let range = format!("from={}&to={}", iso(time_us(100)), iso(time_us(700)));
     let ids = search(&server, &format!("{range}&limit=37"), "id");

@@ -58,14 +58,6 @@ pub(crate) struct Statements {
     pub(crate) allow_stale: bool,
     /// The time limit for each attempt to run a query.
     timeout_ms: Option<u64>,
-    conventions: Option<SqlConventions>,
-}
-
-#[derive(Deserialize, ToSchema)]
-#[serde(rename_all = "lowercase")]
-enum SqlConventions {
-    VoltDb,
-    PostgreSql,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, ToSchema)]
@@ -201,7 +193,7 @@ pub(crate) async fn run(
     statements: Statements,
     max_age: MaxAge,
 ) -> Result<(Vec<StatementResult>, Vec<Diagnostic>), ApiError> {
-    let Statements { sql, parameters, read_only, allow_stale, timeout_ms, conventions } = statements;
+    let Statements { sql, parameters, read_only, allow_stale, timeout_ms } = statements;
     let value = |(position, json): (usize, &Json)| {
         let datum = match json {
             Json::Array(items) => items.iter().map(datum_of).collect::<Option<_>>().map(Datum::Array),
@@ -212,11 +204,7 @@ pub(crate) async fn run(
     };
     let request = Request {
         values: parameters.iter().enumerate().map(value).collect::<Result<_, _>>()?,
-        conventions: match conventions {
-            Some(SqlConventions::VoltDb) => Conventions::VoltDb,
-            Some(SqlConventions::PostgreSql) | None => Conventions::PostgreSql,
-        },
-        has_native_types: !matches!(conventions, Some(SqlConventions::VoltDb)),
+        conventions: Conventions::PostgreSql,
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
         copy: max_age.copy,
@@ -227,32 +215,8 @@ pub(crate) async fn run(
         ..Request::new(sql)
     };
     let (cancellation, notices) = (request.cancellation.clone(), request.notices.clone());
-    let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
-    for result in &mut results {
-        if let StatementResult::Rows { rows, .. } = result
-            && rows.columns.iter().any(|column| column.sql_type.array() == SqlType::Decimal.array())
-        {
-            let bytes = rows.rows.len() * rows.columns.len() * size_of::<Datum>();
-            tollgate_sys::offload::if_large(bytes, async {
-                rows.rows.iter_mut().flatten().for_each(pad_decimal)
-            })
-            .await;
-        }
-    }
+    let results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
     Ok((results, std::mem::take(&mut *notices.lock())))
-}
-
-/// Gives a DECIMAL the 12 decimal places that it has throughout the HTTP API.
-fn pad_decimal(datum: &mut Datum) {
-    match datum {
-        Datum::Decimal(number) if let Some(decimal) = number.to_decimal() => {
-            *number = tollgate_sql::Numeric::new(decimal.0, 12);
-        }
-        Datum::Array(elements) if elements.iter().any(|element| matches!(element, Datum::Decimal(_))) => {
-            Arc::make_mut(elements).iter_mut().for_each(pad_decimal);
-        }
-        _ => {}
-    }
 }
 
 /// Converts a JSON scalar. As with SQL literals, a fractional number becomes a DECIMAL if that is lossless,

@@ -222,6 +222,7 @@ mod tests {
                 row("STATIONS", "STATION_ID", "SMALLINT", 15, Value::Null, 1),
                 row("TRAINS", "NAME", "VARCHAR", 25, Value::Integer(100), 1),
             ],
+            ..ResultTable::default()
         }
     }
 

@@ -1,6 +1,7 @@
 //! Owned responses to procedure calls.
 
 use crate::error::Malformed;
+use std::collections::BTreeMap;
 use tollgate_schema::{
     codec::{
         TableReader, code,
@@ -27,6 +28,8 @@ pub struct ResultTable {
     /// Name and type code of each column.
     pub columns: Vec<(String, i8)>,
     pub rows: Vec<Vec<Value>>,
+    /// The type names of the columns that the server sent as text in place of another type, by position.
+    pub text_types: BTreeMap<usize, String>,
 }
 
 impl CallResponse {
@@ -36,9 +39,10 @@ impl CallResponse {
         let mut tables: Vec<ResultTable> = tables.collect::<Result<_, Malformed>>()?;
         let text = response.app_status_text.unwrap_or_default();
         for (name, table, column) in response::typed_columns(text) {
-            if name == "BOOLEAN"
-                && let Some((_, type_code)) = tables.get_mut(table).and_then(|it| it.columns.get_mut(column))
-            {
+            let Some(table) = tables.get_mut(table) else { continue };
+            if name != "BOOLEAN" {
+                table.text_types.insert(column, name.to_string());
+            } else if let Some((_, type_code)) = table.columns.get_mut(column) {
                 *type_code = code::BOOLEAN;
             }
         }
@@ -67,7 +71,7 @@ impl CallResponse {
 impl ResultTable {
     fn decode(table: &TableReader<'_>) -> Result<ResultTable, Malformed> {
         let columns = table.columns().map(|(name, code)| (name.to_string(), code)).collect();
-        Ok(ResultTable { columns, rows: table.to_values()? })
+        Ok(ResultTable { columns, rows: table.to_values()?, text_types: BTreeMap::new() })
     }
 
     /// Returns the index of the named column, ignoring case.

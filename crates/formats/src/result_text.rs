@@ -8,27 +8,22 @@ use tollgate_sql::{Datum, ResultSet, SqlType, postgres};
 /// The length of the ` HH:mm:ss.ffffff` suffix of a formatted timestamp.
 const TIME_OF_DAY_BYTES: usize = 16;
 
-/// Appends a datum as text. Appends nothing for NULL.
+/// Appends a datum as text. Appends nothing for NULL. Booleans, doubles, timestamps and binary values have
+/// the same format as in exports, and other types have PostgreSQL's.
 fn put_datum(datum: &Datum, sql_type: SqlType, out: &mut Vec<u8>) {
     match datum {
         Datum::Null => {}
         Datum::Integer(number) => put_integer(*number, out),
-        Datum::Float(_) if sql_type == SqlType::Real => {
-            out.extend_from_slice(postgres::number::output(datum, sql_type).as_bytes());
-        }
-        Datum::Float(number) => put_float(*number, out),
-        Datum::Decimal(number) => out.extend_from_slice(number.to_string().as_bytes()),
-        Datum::Timestamp(_) if sql_type == SqlType::Time => {
-            out.extend(postgres::output(datum, sql_type, &postgres::UTC).bytes());
-        }
-        Datum::Timestamp(micros) => {
+        Datum::Boolean(flag) => out.extend_from_slice(flag.to_string().as_bytes()),
+        Datum::Float(number) if sql_type != SqlType::Real => put_float(*number, out),
+        Datum::Timestamp(micros) if sql_type != SqlType::Time => {
             put_timestamp(*micros, out);
             if sql_type == SqlType::Date {
                 out.truncate(out.len() - TIME_OF_DAY_BYTES);
             }
         }
         Datum::Binary(bytes) => put_hex(bytes, out),
-        other => out.extend_from_slice(other.to_string().as_bytes()),
+        _ => out.extend_from_slice(postgres::output(datum, sql_type, &postgres::UTC).as_bytes()),
     }
 }
 
@@ -43,9 +38,6 @@ pub fn csv(result: &ResultSet, sink: &mut impl io::Write) -> io::Result<()> {
             }
             match datum {
                 Datum::Text(text) => put_csv_text(text, &mut out),
-                Datum::Array(_) if column.sql_type == column.sql_type.voltdb() => {
-                    put_csv_text(&datum.to_string(), &mut out)
-                }
                 Datum::Array(_) | Datum::Jsonb(_) => {
                     put_csv_text(&postgres::output(datum, column.sql_type, &postgres::UTC), &mut out);
                 }

@@ -92,7 +92,8 @@ impl Reply {
                 SqlType::Boolean | SqlType::Uuid => column.column_type().to_string(),
                 _ => continue,
             };
-            self.status_text += &format!("{name} columns: {}.{position}\n", results.tables());
+            self.status_text += &response::typed_column(&name, results.tables(), position);
+            self.status_text.push('\n');
         }
         // The front end decodes a text reply, so count the values that it will hold.
         self.table_bytes += if self.is_text { size_of_val(cells) } else { 0 };

@@ -10,17 +10,18 @@ use super::{
 /// The application status used when the procedure does not set one.
 pub const APP_STATUS_NOT_SET: i8 = i8::MIN;
 
-/// The start of an application status text that lists which TINYINT columns of an `@AdHoc` result are
-/// booleans. Each is written as a space and `table.column`, with zero-based positions.
-pub const BOOLEAN_COLUMNS: &str = "BOOLEAN columns:";
+/// Returns a line for the application status text that gives a result column a type that VoltDB's tables
+/// cannot express. The positions are zero-based.
+pub fn typed_column(type_name: &str, table: u16, column: usize) -> String {
+    format!("{type_name} columns: {table}.{column}")
+}
 
-/// Returns the type name, table and column of each entry in the lines of an application status text that have
-/// the form of [`BOOLEAN_COLUMNS`].
+/// Returns the type name, table and column of each [`typed_column`] line in an application status text.
 pub fn typed_columns(text: &str) -> impl Iterator<Item = (&str, usize, usize)> {
-    let lines = text.lines().filter(|line| !line.starts_with('{'));
-    lines.filter_map(|line| line.split_once(" columns:")).flat_map(|(name, entries)| {
-        let entries = entries.split(' ').filter_map(|entry| entry.split_once('.'));
-        entries.filter_map(move |(table, column)| Some((name, table.parse().ok()?, column.parse().ok()?)))
+    text.lines().filter(|line| !line.starts_with('{')).filter_map(|line| {
+        let (type_name, position) = line.split_once(" columns: ")?;
+        let (table, column) = position.split_once('.')?;
+        Some((type_name, table.parse().ok()?, column.parse().ok()?))
     })
 }
 

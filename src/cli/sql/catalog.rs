@@ -33,6 +33,7 @@ fn string_table<const N: usize>(
     ResultTable {
         columns: headings.map(|heading| (heading.to_string(), code::STRING)).to_vec(),
         rows: rows.into_iter().map(|row| row.map(Value::Varchar).to_vec()).collect(),
+        ..ResultTable::default()
     }
 }
 
@@ -103,9 +104,11 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
         (columns(catalog.table(id)), format!("table {name}"))
     } else if catalog.query_view(name).is_some() {
         let query = format!("SELECT * FROM {name} LIMIT 0");
-        let result = session.call("@AdHoc", &[query.as_str().into()])?.pop().unwrap_or_default();
-        let columns =
-            result.columns.into_iter().map(|(name, type_code)| [name, code::name(type_code).to_string()]);
+        let result = session.execute(&query)?.pop().unwrap_or_default();
+        let columns = result.columns.iter().enumerate().map(|(position, (name, type_code))| {
+            let type_name = result.text_types.get(&position).map_or(code::name(*type_code), String::as_str);
+            [name.to_uppercase(), type_name.to_uppercase()]
+        });
         (string_table(["COLUMN", "TYPE"], columns), format!("view {name}"))
     } else if procedures.iter().any(|known| known.eq_ignore_ascii_case(name)) {
         let parameters =

@@ -1,6 +1,6 @@
 //! Writes query results as CSV or Parquet files that `tollgate load` can read.
 
-use super::super::output::{OutputError, cell_text, grouped, print_line, sanitized};
+use super::super::output::{OutputError, cell_text, grouped, print_line, sanitized, text_type};
 use anyhow::{Context, Result};
 use std::{
     fs::File,
@@ -8,8 +8,9 @@ use std::{
     path::Path,
 };
 use tollgate_client::ResultTable;
-use tollgate_formats::columnar::{ColumnarFormat, ColumnarWriter, Field};
+use tollgate_formats::columnar::{ColumnarFormat, write_result_set};
 use tollgate_schema::{codec::code, value::Value};
+use tollgate_sql::{Column, Datum, ResultSet, postgres};
 
 fn csv(table: &ResultTable) -> Result<Vec<u8>> {
     let mut writer = csv::Writer::from_writer(Vec::new());
@@ -24,15 +25,23 @@ fn csv(table: &ResultTable) -> Result<Vec<u8>> {
 }
 
 fn parquet(table: &ResultTable, out: impl Write + Send) -> Result<()> {
-    let field = |(name, type_code): &(String, i8)| -> Result<Field> {
-        let column_type = code::to_type(*type_code)
+    let mut result = ResultSet { columns: Vec::new(), rows: vec![Vec::new(); table.rows.len()] };
+    for (position, (name, type_code)) in table.columns.iter().enumerate() {
+        let wire_type = code::to_type(*type_code)
             .with_context(|| format!("column {name} has unsupported type {}", code::name(*type_code)))?;
-        Ok(Field::new(name.to_lowercase(), column_type))
-    };
-    let fields = table.columns.iter().map(field).collect::<Result<Vec<_>>>()?;
-    let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, out)?;
-    table.rows.iter().try_for_each(|row| writer.push_values(row))?;
-    Ok(writer.finish().map(drop)?)
+        let sql_type = text_type(table, position).unwrap_or(wire_type.into());
+        result.columns.push(Column::new(name.to_lowercase(), sql_type));
+
+        for (datums, values) in result.rows.iter_mut().zip(&table.rows) {
+            datums.push(match &values[position] {
+                Value::Varchar(text) => postgres::input(text, sql_type, &postgres::UTC)?,
+                value => Datum::from_column(value, wire_type),
+            });
+        }
+    }
+
+    write_result_set(ColumnarFormat::Parquet, &result, out)?;
+    Ok(())
 }
 
 /// Prints a result as CSV. Control characters are escaped only if standard output is a terminal.

@@ -20,6 +20,7 @@ use std::{
     path::PathBuf,
     process::ExitCode,
 };
+use tollgate_sql::Conventions;
 
 /// Run SQL statements, a VoltDB sqlcmd script or an interactive shell
 #[derive(Args)]
@@ -42,6 +43,9 @@ pub(super) struct Sql {
     /// Continue after a failed statement; the exit code is still 1
     #[arg(long)]
     keep_going: bool,
+    /// Follow VoltDB's conventions instead of PostgreSQL's, as scripts for sqlcmd expect
+    #[arg(long)]
+    voltdb: bool,
     #[command(flatten)]
     server: VoltPort,
 }
@@ -58,7 +62,8 @@ Examples:
 
 impl Sql {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let mut session = Session::open(self.server)?;
+        let conventions = if self.voltdb { Conventions::VoltDb } else { Conventions::PostgreSql };
+        let mut session = Session::open(self.server, conventions)?;
         (session.is_timing, session.keeps_going) = (self.timing, self.keep_going);
         session.output = match self.output {
             Some(path) => Output::File(Some(path)),

@@ -4,7 +4,7 @@ use super::{
     super::{
         load::Load,
         node::VoltPort,
-        output::{OutputError, print_error, print_line, print_warning, sanitized, table_text},
+        output::{OutputError, counted, print_error, print_line, print_warning, sanitized, table_text},
         source::resolve_include,
     },
     catalog, files,
@@ -19,6 +19,7 @@ use tollgate_schema::{
     ddl::{self, Piece, PieceKind},
     value::Value,
 };
+use tollgate_sql::Conventions;
 use tollgate_sys::{
     clock,
     stop::{Interrupts, StopSignal},
@@ -50,6 +51,7 @@ pub(super) enum Output {
 
 pub(super) struct Session {
     server: VoltPort,
+    conventions: Conventions,
     /// `None` after a connection failure. The next statement reconnects.
     connection: Option<Connection>,
     pub(super) output: Output,
@@ -66,10 +68,11 @@ pub(super) struct Session {
 }
 
 impl Session {
-    pub(super) fn open(server: VoltPort) -> Result<Session> {
+    pub(super) fn open(server: VoltPort, conventions: Conventions) -> Result<Session> {
         Ok(Session {
             connection: Some(server.connect()?),
             server,
+            conventions,
             output: Output::Table,
             is_timing: false,
             keeps_going: false,
@@ -121,6 +124,15 @@ impl Session {
         Ok(response.tables)
     }
 
+    /// Sends SQL to the server, with the session's conventions.
+    pub(super) fn execute(&mut self, sql: &str) -> Result<Vec<ResultTable>> {
+        let procedure = match self.conventions {
+            Conventions::PostgreSql => "@AdHocPostgreSQL",
+            Conventions::VoltDb => "@AdHoc",
+        };
+        self.call(procedure, &[sql.into()])
+    }
+
     pub(super) fn run_file(&mut self, path: &Path) -> Result<()> {
         ensure!(self.depth < NESTING_MAX, "FILE commands are nested more than {NESTING_MAX} deep");
         let text =
@@ -167,10 +179,15 @@ impl Session {
 
     fn change_schema(&mut self, statements: &[Piece<'_>], file: Option<&Path>) -> Result<()> {
         let text = ddl::join_preserving_positions(statements);
-        self.call("@AdHoc", &[Value::from(text.as_str())])?;
+        self.execute(&text)?;
         self.has_new_schema = true;
-        let file = file.map_or(String::new(), |file| format!("{}: ", file.display()));
-        ddl::warnings(&text).iter().for_each(|warning| print_warning(&format!("{file}{warning}")));
+
+        // `@AdHoc` does not return warnings.
+        if self.conventions == Conventions::VoltDb {
+            let file = file.map_or(String::new(), |file| format!("{}: ", file.display()));
+            ddl::warnings(&text).iter().for_each(|warning| print_warning(&format!("{file}{warning}")));
+        }
+
         match (&self.output, statements.len()) {
             (Output::Table, 1) => print_line("done"),
             (Output::Table, count) => print_line(&format!("done: {count} statements")),
@@ -191,16 +208,15 @@ impl Session {
                 print_warning("SET is ignored; change server settings in the configuration file");
                 return Ok(());
             }
-            _ => self.call("@AdHoc", &[piece.text.into()])?,
+            _ => self.execute(piece.text)?,
         };
-        let is_change = ["INSERT", "UPSERT", "UPDATE", "DELETE", "TRUNCATE"].contains(&word.as_str());
+
+        let is_call = matches!(word.as_str(), "EXEC" | "EXECUTE" | "CALL");
         for table in &tables {
-            match (&self.output, table.rows.first().and_then(|row| row.first()?.as_integer())) {
-                (Output::Table, Some(rows)) if is_change => {
-                    print_line(&format!("{rows} row{} changed", if rows == 1 { "" } else { "s" }))?;
-                }
-                _ if is_change => {}
-                _ => self.print(table)?,
+            match (changed_rows(table).filter(|_| !is_call), &self.output) {
+                (Some(rows), Output::Table) => print_line(&format!("{} changed", counted(rows, "row")))?,
+                (Some(_), _) => {}
+                (None, _) => self.print(table)?,
             }
         }
         Ok(())
@@ -237,7 +253,7 @@ impl Session {
             "\\EXPORT" => {
                 let path = *words(rest).first().context("\\export requires a file name and a query")?;
                 let query = rest.trim_start_matches('\'')[path.len()..].trim_start_matches('\'');
-                let tables = self.call("@AdHoc", &[query.into()])?;
+                let tables = self.execute(query)?;
                 let [table] = &tables[..] else { bail!("\\export takes one query") };
                 files::write(table, Path::new(path))?;
             }
@@ -259,6 +275,14 @@ impl Session {
             _ => bail!("unknown command {}; use HELP to list the commands", word.to_lowercase()),
         }
         Ok(())
+    }
+}
+
+/// Returns the row count if `table` is the result of a write without RETURNING.
+fn changed_rows(table: &ResultTable) -> Option<i64> {
+    match &table.columns[..] {
+        [(name, _)] if name == "modified_tuples" => table.rows.first()?.first()?.as_integer(),
+        _ => None,
     }
 }
 

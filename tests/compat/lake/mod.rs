@@ -10,6 +10,9 @@ use serde_json::Value as Json;
 use std::{path::Path, process::Command};
 use tollgate_schema::value::Value;
 
+const TWO_THINGS: &str = "INSERT INTO things (id) VALUES (2);
+    INSERT INTO things VALUES (1, -127, 300, 9007199254740993, 0.5, -1.25, 'Zürich, \"HB\"', x'00FF', 1000005)";
+
 /// Returns a command that runs `pyarrow_files.py`.
 fn pyarrow() -> Command {
     let mut command = tools::venv_python(&tools::installed("pyarrow"));

@@ -1,5 +1,6 @@
 // Table columns for SQL values.
 
+import { valueText } from "../lib/sql.js";
 import { html } from "../vendor/preact.js";
 import { Time } from "./values.js";
 
@@ -8,7 +9,7 @@ export function sqlColumn({ name, isNumber, isTime }, select) {
   const cell = (row) => {
     const value = select(row) ?? null;
     if (value === null) return html`<i class="muted">null</i>`;
-    return isTime ? html`<${Time} micros=${value} />` : String(value);
+    return isTime ? html`<${Time} micros=${value} />` : valueText(value);
   };
   return { header: name.toLowerCase() || "value", numeric: isNumber, cell };
 }

@@ -5,7 +5,8 @@ import { Failure, jsonOptions, parseJson, request } from "./http.js";
 import { hasPermission } from "./session.js";
 
 const SUCCESS = 1;
-const NUMBERS = ["TINYINT", "SMALLINT", "INTEGER", "BIGINT", "FLOAT", "DECIMAL"];
+const NUMBERS = ["TINYINT", "SMALLINT", "INTEGER", "BIGINT", "OID", "REAL", "FLOAT", "DECIMAL"];
+const TIMES = ["DATE", "TIMESTAMP", "TIMESTAMP WITHOUT TIME ZONE"];
 
 /** The views of docs/reference/system-views.md by required permission. The VoltDB catalog omits them. */
 const SYSTEM_VIEWS = {
@@ -17,12 +18,15 @@ const SYSTEM_VIEWS = {
 export const describeColumn = ({ name, type }) => ({
   name,
   isNumber: NUMBERS.includes(type),
-  isTime: type === "TIMESTAMP" || type === "DATE",
+  isTime: TIMES.includes(type),
 });
 
-/** Posts SQL with the same conventions as `tollgate sql`. There is no timeout; abort `signal` to stop. */
+/** Formats a value that is not NULL. An array becomes JSON, which keeps its elements apart. */
+export const valueText = (value) => (Array.isArray(value) ? JSON.stringify(value) : String(value));
+
+/** Posts SQL. There is no timeout; abort `signal` to stop. */
 function postSql(format, statements, signal) {
-  const options = jsonOptions("POST", { ...statements, conventions: "voltdb" });
+  const options = jsonOptions("POST", statements);
   return request(`/api/v1/sql?format=${format}`, { ...options, signal });
 }
 
@@ -82,7 +86,7 @@ export function resultToCsv({ columns, rows }) {
   const cell = (value, index) => {
     // Large integers and decimals are strings, but their minus sign is not a formula.
     if (value === null || columns[index].isNumber) return String(value ?? "");
-    return csvCell(columns[index].isTime ? timeText(value) : value);
+    return csvCell(columns[index].isTime ? timeText(value) : valueText(value));
   };
   return toCsv([columns.map(({ name }) => name)]) + toCsv(rows, cell);
 }

@@ -2,6 +2,10 @@
 //!
 //! This module decodes the parameters, calls [`tollgate_services::sql`] and converts its results and errors
 //! to VoltDB's format. The response has one table per statement.
+//!
+//! `@AdHocPostgreSQL` is `@AdHoc` with PostgreSQL's conventions, for the SQL shell. Values that VoltDB's
+//! types could alter are sent in PostgreSQL's text format. As in the reply of a PL/pgSQL procedure, the
+//! application status text holds their types and any notices.
 
 use super::state::SystemState;
 use crate::system_tables::ResultTables;
@@ -9,13 +13,15 @@ use std::time::Duration;
 use tollgate_node::{calls::volt::SystemError, security::Caller};
 use tollgate_procedures::sql::datum_of;
 use tollgate_schema::{
-    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, response::BOOLEAN_COLUMNS},
+    codec::{ParamReader, RawParam, TableHeader, frame::FRAME_BYTES_MAX, response::typed_column},
     lexer,
+    types::TEXT,
 };
-use tollgate_services::sql::{self, Cancellation, Request, StatementError, StatementResult};
+use tollgate_services::sql::{self, Cancellation, Diagnostic, Request, StatementError, StatementResult};
 use tollgate_sql::{
-    Datum, ErrorKind, ResultSet, SqlError, SqlType,
+    Column, Conventions, Datum, ErrorKind, ResultSet, SqlError, SqlType,
     limits::{PARAMETERS_MAX, STATEMENTS_MAX},
+    postgres,
 };
 use tollgate_sys::{memory_pool::Reservation, offload};
 
@@ -26,23 +32,28 @@ const HEAD_BYTES_MAX: usize = 1024;
 pub(super) async fn execute(
     state: &SystemState,
     caller: &Caller,
+    conventions: Conventions,
     params: &[u8],
     timeout_ms: Option<i32>,
     cancellation: &Cancellation,
 ) -> Result<ResultTables, SystemError> {
     let (request, _memory) = decode(state, params).await?;
-    let mut request = Request { cancellation: cancellation.clone(), ..request };
+    let mut request = Request { conventions, cancellation: cancellation.clone(), ..request };
     if let Some(ms) = timeout_ms.and_then(|ms| u64::try_from(ms).ok()).filter(|&ms| ms > 0) {
         request.timeout = Some(Duration::from_millis(ms));
     }
+
+    let notices = request.notices.clone();
     let results = sql::run(&state.context.sql, caller, request).await?;
+    let notices = std::mem::take(&mut *notices.lock());
+
     let bytes = |result: &StatementResult| match result {
         StatementResult::Rows { rows, .. } if rows.rows.len() > 100 => usize::MAX,
         StatementResult::Rows { rows, .. } => rows.rows.iter().flatten().map(Datum::bytes).sum(),
         _ => 0,
     };
     let bytes = results.iter().map(bytes).fold(0, usize::saturating_add);
-    offload::if_large(bytes, async { tables(results) }).await
+    offload::if_large(bytes, async { tables(results, notices, conventions) }).await
 }
 
 /// The kind of object to explain.
@@ -104,48 +115,100 @@ pub(super) async fn explain(
                 memory: state.context.memory_pool.reservation(),
             })
             .collect(),
+        Vec::new(),
+        Conventions::VoltDb,
     )
 }
 
-fn tables(results: Vec<StatementResult>) -> Result<ResultTables, SystemError> {
+/// Encodes one table per result. Only PostgreSQL's conventions report notices and DDL warnings.
+fn tables(
+    results: Vec<StatementResult>,
+    mut notices: Vec<Diagnostic>,
+    conventions: Conventions,
+) -> Result<ResultTables, SystemError> {
     let mut tables = ResultTables::new();
     for result in results {
         tables = match result {
-            StatementResult::Rows { rows, .. } => {
-                let mut cells = rows.rows.iter().flat_map(|row| rows.columns.iter().zip(row));
-                cells.try_for_each(|(column, datum)| column.check(datum)).map_err(StatementError::from)?;
-                with_rows(tables, &rows)
-            }
+            StatementResult::Rows { rows, .. } => with_rows(tables, &rows, conventions)?,
             StatementResult::Change { rows, .. } => tables.and(ResultTables::modified(rows as i64)),
-            StatementResult::SchemaChange { .. } => tables.and(ResultTables::status_ok()),
+            StatementResult::SchemaChange { warnings } => {
+                notices
+                    .extend(warnings.into_iter().map(|warning| Diagnostic::new("WARNING", "01000", warning)));
+                tables.and(ResultTables::status_ok())
+            }
         };
-        if tables.tables().bytes.len() > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
-            let text = "all statements were executed, but their combined results exceed 50 MiB; narrow them with \
-                 WHERE or LIMIT";
-            return Err(StatementError::from(SqlError::new(ErrorKind::Limit, text)).into());
+        check_size(&tables)?;
+    }
+
+    if conventions == Conventions::PostgreSql {
+        for notice in notices {
+            add_status_line(&mut tables, &serde_json::to_string(&notice).expect("a notice has only strings"));
         }
+        check_size(&tables)?;
     }
     Ok(tables)
 }
 
-/// Appends a result set as a table, stopping early once it exceeds the maximum frame size.
-fn with_rows(mut tables: ResultTables, ResultSet { columns, rows }: &ResultSet) -> ResultTables {
-    for position in (0..columns.len()).filter(|position| columns[*position].sql_type == SqlType::Boolean) {
-        let entry = format!(" {}.{position}", tables.tables().count);
-        tables.app_status_text.get_or_insert_with(|| BOOLEAN_COLUMNS.to_string()).push_str(&entry);
+fn check_size(tables: &ResultTables) -> Result<(), StatementError> {
+    let status_bytes = tables.app_status_text.as_ref().map_or(0, String::len);
+    if tables.tables().bytes.len() + status_bytes > FRAME_BYTES_MAX - HEAD_BYTES_MAX {
+        let text = "all statements were executed, but their combined results exceed 50 MiB; narrow them with \
+             WHERE or LIMIT";
+        return Err(SqlError::new(ErrorKind::Limit, text).into());
     }
-    let header = TableHeader::new(columns.iter().map(|column| (column.name.as_str(), column.column_type())));
-    tables.with_header(&header, |table| {
+    Ok(())
+}
+
+fn add_status_line(tables: &mut ResultTables, line: &str) {
+    let text = tables.app_status_text.get_or_insert_default();
+    text.push_str(line);
+    text.push('\n');
+}
+
+/// Appends a result set as a table, stopping early once it exceeds the maximum frame size.
+fn with_rows(
+    mut tables: ResultTables,
+    ResultSet { columns, rows }: &ResultSet,
+    conventions: Conventions,
+) -> Result<ResultTables, StatementError> {
+    let is_sent_as_text = |column: &Column| {
+        conventions == Conventions::PostgreSql
+            && !column.sql_type.is_string()
+            && !matches!(column.sql_type, SqlType::Boolean | SqlType::Binary | SqlType::Timestamp)
+    };
+
+    let table_position = tables.tables().count;
+    for (position, column) in columns.iter().enumerate() {
+        if is_sent_as_text(column) {
+            add_status_line(
+                &mut tables,
+                &typed_column(&column.sql_type.postgres_name(), table_position, position),
+            );
+        } else if column.sql_type == SqlType::Boolean {
+            add_status_line(&mut tables, &typed_column("BOOLEAN", table_position, position));
+        } else {
+            rows.iter().try_for_each(|row| column.check(&row[position]))?;
+        }
+    }
+
+    let wire_type = |column: &Column| if is_sent_as_text(column) { TEXT } else { column.column_type() };
+    let header = TableHeader::new(columns.iter().map(|column| (column.name.as_str(), wire_type(column))));
+    Ok(tables.with_header(&header, |table| {
         for row in rows {
-            if table
-                .row(|cells| columns.iter().zip(row).for_each(|(column, datum)| column.put(datum, cells)))
-                .len()
-                > FRAME_BYTES_MAX
-            {
+            table.row(|cells| {
+                for (column, datum) in columns.iter().zip(row) {
+                    if is_sent_as_text(column) && !datum.is_null() {
+                        cells.put_str(&postgres::output(datum, column.sql_type, &postgres::UTC));
+                    } else {
+                        column.put(datum, cells);
+                    }
+                }
+            });
+            if table.len() > FRAME_BYTES_MAX {
                 return;
             }
         }
-    })
+    }))
 }
 
 /// Reserves memory for the decoded parameters, and decodes them.

@@ -47,6 +47,7 @@ use tollgate_services::{
     sql::{Cancellation, system_procedures::SystemProcedures},
     status::connections::ConnectionMetrics,
 };
+use tollgate_sql::Conventions;
 use tollgate_sys::{clock, offload};
 
 /// The system procedure handler of one connection.
@@ -69,7 +70,7 @@ impl SystemProcedures for SystemState {
         let known = NAMES.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         match known.map(|(_, procedure)| procedure) {
             Some(SystemProcedure::Slow(slow)) => match (slow(), first) {
-                (AsyncProcedure::AdHoc, Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
+                (AsyncProcedure::AdHoc(_), Some(Value::Varchar(text))) => tollgate_sql::only_reads(text),
                 (AsyncProcedure::Explain(_), _) => true,
                 _ => false,
             },
@@ -117,7 +118,7 @@ enum AsyncProcedure {
     /// `@SystemCatalog COLUMNS`, which plans every virtual view.
     Columns,
     Statistics(statistics::Request),
-    AdHoc,
+    AdHoc(Conventions),
     Explain(ad_hoc::Subject),
     ConfirmPause(bool),
     Quiesce,
@@ -263,9 +264,10 @@ impl AsyncProcedure {
                 let call = Invocation::read(frame).expect("the invocation was already validated");
                 ad_hoc::explain(state, caller, subject, call.params, cancellation).await
             }
-            AsyncProcedure::AdHoc => {
+            AsyncProcedure::AdHoc(conventions) => {
                 let call = Invocation::read(frame).expect("the invocation was already validated");
-                ad_hoc::execute(state, caller, call.params, call.query_timeout_ms, cancellation).await
+                ad_hoc::execute(state, caller, conventions, call.params, call.query_timeout_ms, cancellation)
+                    .await
             }
             AsyncProcedure::ConfirmPause(pause) => {
                 let record = caller.begin_change(if pause { "@Pause" } else { "@Resume" }.to_string());
@@ -314,7 +316,7 @@ impl SystemProcedure {
                 Some(Permission::SqlRead)
             }
             SystemProcedure::Slow(slow)
-                if matches!(slow(), AsyncProcedure::AdHoc | AsyncProcedure::Explain(_)) =>
+                if matches!(slow(), AsyncProcedure::AdHoc(_) | AsyncProcedure::Explain(_)) =>
             {
                 Some(Permission::SqlRead)
             }
@@ -340,15 +342,16 @@ const USE_SIGTERM: &str = "not supported; send SIGTERM to shut the server down g
 const AUTOMATIC_SNAPSHOTS: &str =
     "not supported; the server manages snapshots automatically and loads the latest one at startup";
 
-const NAMES: [(&str, SystemProcedure); 26] = [
+const NAMES: [(&str, SystemProcedure); 27] = [
     ("@Ping", SystemProcedure::Ping),
     ("@Subscribe", SystemProcedure::Subscribe),
     ("@Statistics", SystemProcedure::Statistics),
     ("@SystemInformation", SystemProcedure::SystemInformation),
     ("@SystemCatalog", SystemProcedure::SystemCatalog),
     ("@GetPartitionKeys", SystemProcedure::GetPartitionKeys),
-    ("@AdHoc", SystemProcedure::Slow(|| AsyncProcedure::AdHoc)),
-    ("@AdHocLarge", SystemProcedure::Slow(|| AsyncProcedure::AdHoc)),
+    ("@AdHoc", SystemProcedure::Slow(|| AsyncProcedure::AdHoc(Conventions::VoltDb))),
+    ("@AdHocLarge", SystemProcedure::Slow(|| AsyncProcedure::AdHoc(Conventions::VoltDb))),
+    ("@AdHocPostgreSQL", SystemProcedure::Slow(|| AsyncProcedure::AdHoc(Conventions::PostgreSql))),
     ("@Quiesce", SystemProcedure::Slow(|| AsyncProcedure::Quiesce)),
     ("@SnapshotSave", SystemProcedure::Slow(|| AsyncProcedure::SnapshotSave)),
     ("@Pause", SystemProcedure::Pause(true)),

@@ -71,19 +71,11 @@ pub fn write_result_set<W: Write + Send>(
                 Datum::Timestamp(micros) if column.sql_type == SqlType::Date => {
                     Cell::Integer(micros.div_euclid(MICROS_PER_DAY))
                 }
-                Datum::Timestamp(_) if column.sql_type == SqlType::Time => {
-                    text = postgres::datetime::output(datum, SqlType::Time, &postgres::UTC);
-                    Cell::Text(text.as_bytes())
-                }
-                Datum::Timestamp(micros) => Cell::Timestamp(*micros),
+                Datum::Timestamp(micros) if column.sql_type != SqlType::Time => Cell::Timestamp(*micros),
                 Datum::Text(text) => Cell::Text(text.as_bytes()),
                 Datum::Binary(bytes) => Cell::Binary(bytes),
-                Datum::Array(_) | Datum::Jsonb(_) if column.sql_type != column.sql_type.voltdb() => {
-                    text = postgres::output(datum, column.sql_type, &postgres::UTC).into_owned();
-                    Cell::Text(text.as_bytes())
-                }
-                Datum::Interval(_) | Datum::Array(_) | Datum::Jsonb(_) => {
-                    text = datum.to_string();
+                Datum::Timestamp(_) | Datum::Interval(_) | Datum::Array(_) | Datum::Jsonb(_) => {
+                    text = postgres::output(datum, column.sql_type, &postgres::UTC);
                     Cell::Text(text.as_bytes())
                 }
             };

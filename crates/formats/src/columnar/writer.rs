@@ -85,7 +85,8 @@ impl<W: Write + Send> ColumnarWriter<W> {
     }
 
     /// Adds a row of values.
-    pub fn push_values(&mut self, row: &[Value]) -> Result<(), ColumnarError> {
+    #[cfg(test)]
+    pub(super) fn push_values(&mut self, row: &[Value]) -> Result<(), ColumnarError> {
         self.check_width(row.len())?;
         for (position, value) in row.iter().enumerate() {
             self.push(position, cell_of(value))?;

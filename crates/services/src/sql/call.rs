@@ -132,7 +132,6 @@ async fn with_plan<T: Send + 'static>(
         let no_tables = Catalog::default();
         let context = PlanContext {
             conventions: request.conventions,
-            has_native_types: request.has_native_types,
             time_zone: &request.time_zone,
             types: &request.types,
             values: will_run.then_some(&request.values[..]),

@@ -90,8 +90,6 @@ pub struct Request {
     /// If set, runs instead of `text`.
     pub batch: Option<Arc<Batch>>,
     pub conventions: Conventions,
-    /// See [`PlanContext::has_native_types`]. It also selects VoltDB's dialect for DDL.
-    pub has_native_types: bool,
     /// The session time zone, which only PostgreSQL conventions use.
     pub time_zone: tollgate_sql::postgres::TimeZone,
     pub extension: Option<Arc<dyn Extension>>,
@@ -123,7 +121,6 @@ impl Request {
             types: Vec::new(),
             batch: None,
             conventions: Conventions::VoltDb,
-            has_native_types: false,
             time_zone: tollgate_sql::postgres::TimeZone::UTC,
             extension: None,
             timeout: None,
@@ -143,7 +140,6 @@ impl Request {
             masks_personal: scope.masks_personal,
             system_views: &scope.system_views,
             conventions,
-            has_native_types: self.has_native_types,
             extension,
             time_zone: &self.time_zone,
             types: &self.types,
@@ -408,14 +404,7 @@ fn plan_groups(
     service: &SqlService,
     budget: &PlanBudget,
 ) -> Result<Option<Vec<Group>>, SqlError> {
-    let script = match Script::parse_as(&request.text, request.conventions, budget) {
-        // Only VoltDB's grammar has syntax such as `0x1F`.
-        Err(error) if request.has_native_types && error.kind == ErrorKind::Syntax => {
-            Script::parse(&request.text, budget).or(Err(error))
-        }
-        parsed => parsed,
-    };
-    let Some(script) = script? else { return Ok(None) };
+    let Some(script) = Script::parse_as(&request.text, request.conventions, budget)? else { return Ok(None) };
     let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
     let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
@@ -495,14 +484,14 @@ async fn change_schema(
     service: &SqlService,
     caller: Caller,
     record: ChangeRecord,
-    Request { text, conventions, has_native_types, time_zone, .. }: &Request,
+    Request { text, conventions, time_zone, .. }: &Request,
 ) -> Result<Vec<String>, Reason> {
     if forwarded::claim::<RunShortTaskEverywhere>().is_some() {
         return Ok(Vec::new());
     }
     let dialect = match conventions {
-        Conventions::PostgreSql if !has_native_types => ddl::Dialect::PostgreSql,
-        _ => ddl::Dialect::VoltDb,
+        Conventions::PostgreSql => ddl::Dialect::PostgreSql,
+        Conventions::VoltDb => ddl::Dialect::VoltDb,
     };
     let (catalog, ddl_text) = (service.router.registry().catalog().clone(), text.to_string());
     let difference = service

@@ -92,7 +92,7 @@ impl<'a> Planner<'a> {
                 .find(|(_, other)| other.is_identical(&aggregate))
                 .map(|(slot, _)| *slot)
                 .unwrap_or_else(|| {
-                    known.push((self.aggregate_slot(&aggregate), aggregate));
+                    known.push((self.slot(), aggregate));
                     known[known.len() - 1].0
                 });
             (self.scope().aggregates, self.scope().windows) = (Some(known), windows);
@@ -159,15 +159,7 @@ impl<'a> Planner<'a> {
         }
         let first = given.first().map_or(SqlType::Unknown, |value| value.sql_type);
         let is_min_or_max = matches!(kind, AggregateKind::Min | AggregateKind::Max);
-        let is_native = self.context.has_native_types
-            && (first.is_integer() && (is_min_or_max || kind == AggregateKind::Sum)
-                || kind == AggregateKind::Text
-                || matches!(kind, AggregateKind::Variance { .. }));
-        let exact = if self.is_postgresql() && !is_native {
-            aggregate_types::signature(name, kind, &given)?
-        } else {
-            None
-        };
+        let exact = if self.is_postgresql() { aggregate_types::signature(name, kind, &given)? } else { None };
         let (types, sql_type) = exact.map_or_else(|| self.signature(kind, first, &display_name), Ok)?;
         if given.len() != types.len() && (!is_star || is_distinct) {
             return Err(SqlError::syntax(format!(

@@ -78,10 +78,6 @@ impl<'a> Planner<'a> {
 
     /// Resolves an identifier as a function that needs no parentheses, such as NOW.
     pub(super) fn bare_function(&mut self, word: &str) -> Result<Option<Typed>> {
-        // Tollgate does not implement VoltDB's row migration.
-        if word == "migrating" && self.context.has_native_types {
-            return Ok(Some(Typed::literal(Datum::Boolean(false))));
-        }
         let is_function = word == "now" || self.candidates(word).iter().any(|function| function.arity.1 == 0);
         is_function.then(|| self.named_call(word, Vec::new())).transpose()
     }
@@ -166,7 +162,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans EXTRACT. The first argument is the date part.
-    pub(super) fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
+    fn extract(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
         let name =
             if time::has_fraction(unit_of(&arguments[0])?) { "_extract_decimal" } else { "_extract_integer" };
         self.apply(name, arguments)
@@ -233,9 +229,6 @@ impl<'a> Planner<'a> {
     /// Resolves and plans a function call.
     pub(super) fn apply(&mut self, name: &str, arguments: Vec<Typed>) -> Result<Typed> {
         self.spend(LOOKUP_STEPS)?;
-        if self.context.has_native_types {
-            return self.native_apply(name, arguments);
-        }
         if self.is_postgresql() {
             return self.postgres_apply(name, arguments);
         }
@@ -342,14 +335,6 @@ impl<'a> Planner<'a> {
                     let columns = types.chunks(1).map(resolve).collect::<Result<Option<Vec<_>>>>()?;
                     columns.into_iter().flatten().reduce(crate::TableFunction::zip)
                 }
-                ("generate_series", _)
-                    if self.context.has_native_types && types.iter().all(|it| it.is_integer()) =>
-                {
-                    resolve(&vec![SqlType::BigInt; types.len()])?
-                }
-                ("generate_subscripts", 2) if self.context.has_native_types => {
-                    resolve(&[types[0], SqlType::Integer])?
-                }
                 _ => resolve(&types)?,
             }
         } else {
@@ -395,7 +380,7 @@ fn accepts(pattern: Pattern, given: SqlType) -> bool {
     }
 }
 
-pub(super) fn unit_of(argument: &Typed) -> Result<usize> {
+fn unit_of(argument: &Typed) -> Result<usize> {
     let Expr::Literal(Datum::Text(word)) = &argument.expr else {
         return Err(SqlError::syntax("expected a time unit such as SECOND, HOUR or DAY"));
     };

@@ -47,14 +47,6 @@ impl Planner<'_> {
         if !self.is_postgresql() || !table.is_view() {
             return Ok(relation);
         }
-        if self.context.has_native_types {
-            let is_numeric =
-                |at: &usize| SqlType::from(catalog.postgres_type(table, *at)) == SqlType::Decimal;
-            self.state
-                .sums
-                .extend((0..relation.fields.len()).filter(is_numeric).map(|at| relation.fields[at].slot));
-            return Ok(relation);
-        }
         self.cast_fields(relation, |position, field| {
             let wanted = SqlType::from(catalog.postgres_type(table, position));
             (wanted != field.sql_type).then_some((wanted, None))

@@ -195,11 +195,7 @@ impl<'a> Planner<'a> {
         if is_no_op_cast(self.infer_parameter(&typed, to), to) {
             return Ok(typed.expr);
         }
-        self.voltdb_cast(typed.expr, to)
-    }
-
-    pub(super) fn voltdb_cast(&self, expr: Expr, to: SqlType) -> Result<Expr> {
-        match expr {
+        match typed.expr {
             Expr::Literal(datum) => self.cast_literal(datum, to).map(Expr::Literal),
             expr => Ok(Expr::Cast(Box::new(expr), to)),
         }
@@ -223,9 +219,8 @@ impl<'a> Planner<'a> {
         types: impl IntoIterator<Item = SqlType>,
         verb: &str,
     ) -> Result<SqlType> {
-        let types = Vec::from_iter(types);
         if self.is_postgresql() {
-            return self.native_common_type(&types).map_or_else(|| postgres::common_type(types), Ok);
+            return postgres::common_type(types);
         }
         types.into_iter().try_fold(SqlType::Unknown, |common, next| {
             common.common(next).ok_or_else(|| type_error(format!("cannot {verb} {common} with {next}")))
@@ -235,8 +230,7 @@ impl<'a> Planner<'a> {
     /// Returns the type in which two values are compared.
     pub(super) fn comparison_type(&self, left: SqlType, right: SqlType) -> Result<SqlType> {
         if self.is_postgresql() {
-            let compared = postgres::comparison_type(left, right);
-            return compared.or_else(|error| self.native_common_type(&[left, right]).ok_or(error));
+            return postgres::comparison_type(left, right);
         }
         self.common_type([left, right], "compare").map(resolve_unknown)
     }
@@ -274,7 +268,7 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn subquery(&mut self, node: Node, column: Option<Expr>) -> Result<Arc<Subquery>> {
-        let column = column.map(|expr| (self.slot_for(&expr), expr));
+        let column = column.map(|expr| (self.slot(), expr));
         let slot = column.as_ref().map(|(slot, _)| *slot);
         let node = self.finish(node.project(Vec::from_iter(column)), slot.as_slice())?;
         let outer = Vec::from_iter(node.outer(self.state.parameters.len()));

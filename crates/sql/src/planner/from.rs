@@ -472,8 +472,7 @@ impl<'a> Planner<'a> {
         else {
             return Err(in_view(SqlError::syntax("expected one query without parameters")));
         };
-        let context =
-            super::PlanContext { conventions, has_native_types: false, extension: None, ..*self.context };
+        let context = super::PlanContext { conventions, extension: None, ..*self.context };
         let mut planner = Planner::new(&context, std::mem::take(&mut self.state));
         let relation = script.with_stack(|| planner.query(query));
         let relation = relation.and_then(|relation| planner.for_reader(relation, self.context.conventions));

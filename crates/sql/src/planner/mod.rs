@@ -55,9 +55,6 @@ pub struct PlanContext<'a> {
     /// Whether personal columns are masked when read.
     pub masks_personal: bool,
     pub conventions: Conventions,
-    /// Whether PostgreSQL conventions keep VoltDB's result types and implicit casts, as the HTTP API does.
-    /// Requires the time zone UTC.
-    pub has_native_types: bool,
     /// The session time zone, which only PostgreSQL conventions use.
     pub time_zone: &'a crate::postgres::TimeZone,
     pub extension: Option<&'a dyn Extension>,
@@ -78,7 +75,6 @@ impl<'a> PlanContext<'a> {
             has_indexes: true,
             masks_personal: false,
             conventions,
-            has_native_types: false,
             time_zone: &crate::postgres::UTC,
             extension: None,
             system_views: &[],
@@ -210,8 +206,6 @@ struct State {
     joins: usize,
     depth: usize,
     volatile_calls: usize,
-    /// The slots that hold a sum of BIGINT values, if the context has native types.
-    sums: crate::expression::Slots,
     /// Whether pre-aggregation is disabled, because EXPLAIN ANALYZE would reveal the number of distinct
     /// masked values.
     hides_groups: bool,

@@ -247,8 +247,7 @@ impl<'a> Planner<'a> {
         let mut fields = Vec::new();
         for (column, first) in operands[0].fields.iter().enumerate() {
             let types = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.sql_type));
-            let values = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.typed().expr));
-            let slot = self.slot_for(&Expr::Coalesce(values.collect()));
+            let slot = self.slot();
             fields.push(Field::new(first.name.clone(), slot, self.common_type(types, "combine")?));
         }
         let inputs =
@@ -343,12 +342,11 @@ impl<'a> Planner<'a> {
         let first = self.body(first)?;
         let mut fields = Vec::new();
         for field in &first.fields {
-            let sql_type =
-                if field.sql_type.is_integer() && (self.context.has_native_types || !self.is_postgresql()) {
-                    SqlType::BigInt
-                } else {
-                    resolve_unknown(field.sql_type)
-                };
+            let sql_type = if field.sql_type.is_integer() && !self.is_postgresql() {
+                SqlType::BigInt
+            } else {
+                resolve_unknown(field.sql_type)
+            };
             fields.push(Field::new(field.name.clone(), self.slot(), sql_type));
         }
         let round = WorkTable { slot: self.slot(), cache: self.cache() };

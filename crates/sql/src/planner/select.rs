@@ -295,7 +295,7 @@ impl<'a> Planner<'a> {
                     slot
                 }
                 _ => {
-                    computed.push((self.slot_for(&expr), expr));
+                    computed.push((self.slot(), expr));
                     computed[computed.len() - 1].0
                 }
             };

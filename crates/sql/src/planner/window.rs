@@ -49,10 +49,7 @@ impl<'a> Planner<'a> {
             Some((spec, frame)) => self.frame(frame, window_options(spec).1, order_by)?,
             None => WindowFrame::default(),
         };
-        let slot = match &function {
-            WindowFunction::Aggregate(aggregate) => self.aggregate_slot(aggregate),
-            _ => self.slot_for(arguments.first().unwrap_or(&Expr::NULL)),
-        };
+        let slot = self.slot();
         Ok((Window { slot, function, arguments, partition, order, frame }, sql_type))
     }
 
@@ -69,8 +66,7 @@ impl<'a> Planner<'a> {
             ("percent_rank", 0) => return Ok((WindowFunction::PercentRank, Vec::new(), Float)),
             ("cume_dist", 0) => return Ok((WindowFunction::CumeDist, Vec::new(), Float)),
             ("ntile", 1) => {
-                let sql_type =
-                    if self.is_postgresql() && !self.context.has_native_types { Integer } else { BigInt };
+                let sql_type = if self.is_postgresql() { Integer } else { BigInt };
                 return Ok((WindowFunction::Ntile, vec![self.window_count(given.remove(0))?], sql_type));
             }
             ("lag", 1..=3) => WindowFunction::Lag,

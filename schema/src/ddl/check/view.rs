@@ -284,7 +284,7 @@ impl<'a> Scope<'a> {
             return Ok(());
         }
         let message = "these expressions are not supported in a materialized view with PostgreSQL conventions; \
-             use `tollgate sql` to create it with VoltDB's";
+             use `tollgate sql --voltdb` to create it with VoltDB's";
         Err(DdlError::at(create.name.at, message))
     }
 

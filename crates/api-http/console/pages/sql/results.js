@@ -41,12 +41,14 @@ function ResultTable({ result, index, response: { text, results, at } }) {
 
 export function Results({ response }) {
   const { text, results, ms } = response;
+  const warnings = results.flatMap((result) => result.warnings ?? []);
   const table = (result, index) =>
     result.rows && html`<${ResultTable} result=${result} index=${index} response=${response} />`;
   return html`
     <${Notice} tone="success" role="status">
       ${results.map(describe).join(", ") || "Done"} in ${number(ms)} ms
     <//>
+    ${warnings.map((warning) => html`<${Notice} tone="warning">${warning}<//>`)}
     ${results.map(table)}
     <${Command} text=${tollgate(["sql", text])} />`;
 }

@@ -24,9 +24,7 @@ impl<'a> Planner<'a> {
         }
         Ok(Some(match (name, arguments.len()) {
             ("pg_typeof", 1) => self.type_of(arguments.remove(0))?,
-            ("nullif", 2) if !self.context.has_native_types => {
-                self.null_if(arguments.remove(0), arguments.remove(0))?
-            }
+            ("nullif", 2) => self.null_if(arguments.remove(0), arguments.remove(0))?,
             (_, 1) if SqlType::postgres_named(name).is_some() => {
                 self.cast_to_name(arguments.remove(0), name)?
             }
@@ -90,12 +88,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Plans a call to a resolved function or operator. Integer arithmetic is evaluated without a call.
-    pub(super) fn invoke_operator(
-        &mut self,
-        name: &str,
-        function: Function,
-        arguments: Vec<Typed>,
-    ) -> Result<Typed> {
+    fn invoke_operator(&mut self, name: &str, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
         let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(own) if own.is_integer());
         let op = arithmetic_op(name).filter(|_| function.parameters.iter().all(is_integer));
         let mut typed = self.invoke(function, arguments)?;
@@ -215,7 +208,7 @@ fn with_local_timestamps(mut function: Function, types: &[SqlType]) -> Function 
 }
 
 /// Guards a VoltDB function against the smallest `bigint`, which VoltDB reserves for NULL.
-pub(super) fn with_voltdb_integers(mut function: Function) -> Function {
+fn with_voltdb_integers(mut function: Function) -> Function {
     let code = function.code;
     function.code = Arc::new(move |arguments, budget| {
         if arguments.iter().any(|argument| argument.integer() == i64::MIN) {

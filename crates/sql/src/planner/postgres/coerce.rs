@@ -23,10 +23,6 @@ impl<'a> Planner<'a> {
         }
         let typed = if to.is_string() { self.displayed(typed)? } else { typed };
         let (from, zone) = (self.infer_parameter(&typed, to), self.context.time_zone);
-        if self.is_native_cast(&typed.expr, from, to) {
-            return self.voltdb_cast(typed.expr, to.voltdb());
-        }
-        let context = if self.context.has_native_types { Coercion::Explicit } else { context };
         let Some(function) = postgres::cast_function(from, to, context, zone)? else { return Ok(typed.expr) };
         if let Expr::Literal(datum) = &typed.expr {
             self.spend(datum.bytes())?;
@@ -85,10 +81,6 @@ impl<'a> Planner<'a> {
         match postgres::parse_type(type_name) {
             Ok((SqlType::Text, Some(_))) if operand.sql_type.is_number() => {
                 Err(SqlError::unsupported("a cast from a number to \"char\""))
-            }
-            // The cast makes the sum an ordinary integer, whose division truncates.
-            Ok((to @ SqlType::BigInt, _)) if operand.sql_type == to && self.is_sum(&operand.expr) => {
-                Ok(Typed::new(self.voltdb_cast(operand.expr, to)?, to))
             }
             Ok(to) => self.coerce_and_modify(operand, to, Coercion::Explicit),
             Err(error) => {

@@ -44,7 +44,6 @@ impl<'a> Planner<'a> {
         let to = match (name, arguments) {
             ("now" | "transaction_timestamp" | "statement_timestamp", [])
             | ("current_timestamp", [] | [_]) => SqlType::Timestamp,
-            ("localtimestamp", []) if self.context.has_native_types => SqlType::Timestamp,
             ("localtimestamp", [] | [_]) => SqlType::LocalTimestamp,
             ("localtime", [] | [_]) => SqlType::Time,
             ("current_date", []) => SqlType::Date,

@@ -7,7 +7,6 @@ mod coerce;
 mod column_name;
 mod composite;
 mod datetime;
-mod native;
 mod operator;
 
 pub(super) use column_name::column_name;
@@ -20,14 +19,8 @@ use sqlparser::ast::{self, BinaryOperator as Op, Expr as E, UnaryOperator, Value
 impl<'a> Planner<'a> {
     /// Plans an expression, or returns `None` if it needs no rule that is specific to PostgreSQL.
     pub(super) fn postgres_expr(&mut self, expr: &'a E) -> Result<Option<Typed>> {
-        if self.is_native_syntax(expr) {
-            return Ok(None);
-        }
         if let Some(number) = signed_number(expr) {
             self.spend(number.len())?;
-            if self.context.has_native_types && number.contains(['e', 'E']) {
-                return Ok(None);
-            }
             let datum = number.parse().map(Datum::Integer).or_else(|_| number.parse().map(Datum::Decimal))?;
             self.state.budget.hold(datum.bytes())?;
             return Ok(Some(self.constant(datum)));
@@ -95,7 +88,6 @@ impl<'a> Planner<'a> {
     /// Returns a constant with the type that its literal has under the current conventions.
     pub(super) fn constant(&self, datum: impl Into<Datum>) -> Typed {
         match datum.into() {
-            datum if self.context.has_native_types => Typed::literal(datum),
             Datum::Integer(number) if self.is_postgresql() && i32::try_from(number).is_ok() => {
                 Typed::new(Expr::Literal(number.into()), SqlType::Integer)
             }
