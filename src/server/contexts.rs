@@ -2,7 +2,8 @@
 
 use super::components::{Core, Services};
 use std::sync::Arc;
-use tollgate_api_http::{AdminContext, HttpContext};
+use tollgate_api_http::HttpContext;
+use tollgate_api_http_admin::AdminContext;
 use tollgate_api_kafka::KafkaContext;
 use tollgate_api_postgres::PostgresContext;
 use tollgate_api_volt::{SystemContext, VoltContext};

@@ -25,7 +25,7 @@ use tokio::{
     net::{TcpListener, TcpSocket},
     sync::mpsc,
 };
-use tollgate_api_http::recovering;
+use tollgate_api_http_admin::recovering;
 use tollgate_cluster::{
     consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
     log::{self, LogBatch, LogWriter},

@@ -143,16 +143,16 @@ fn spawn_tasks(
     let system_state =
         SystemState::new(contexts::system_procedures(core, services, volt_context.clients.clone()));
     let admin = contexts::http_admin(core, services, leader_tasks.kafka.clone());
+    let http_context = contexts::http(core, services);
+    let routes =
+        tollgate_api_http::routes(&http_context, system_state.clone(), admin.identity.addresses.http);
+    let routes = tollgate_api_http_admin::routes(&http_context, admin).merge(routes);
+
     let mut sources = JoinSet::new();
     tokio::spawn(run_maintenance(core.clone(), services.status.process.clone(), leader_tasks.clone()));
     tokio::spawn(system_state.clone().watch());
     sources.spawn(tollgate_api_volt::serve(volt, volt_context, system_state.clone()));
-    sources.spawn(tollgate_api_http::serve(
-        http,
-        contexts::http(core, services),
-        system_state.clone(),
-        admin,
-    ));
+    sources.spawn(tollgate_api_http::serve(http, http_context, routes));
     sources.spawn(leader_tasks.kafka.clone().serve(kafka));
     sources.spawn(tollgate_api_postgres::serve(postgres, contexts::postgres(core, services)));
     if core.cluster.is_some() {

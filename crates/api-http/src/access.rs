@@ -23,11 +23,11 @@ use tollgate_registry::privileges::Permission;
 use tollgate_rules::model;
 use tollgate_schema::mask;
 
-pub(crate) const SESSION_COOKIE: &str = "tollgate_session";
+pub const SESSION_COOKIE: &str = "tollgate_session";
 
 /// The authentication and authorization that a request requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Requirement {
+pub enum Requirement {
     /// No authentication is attempted.
     Public,
     /// A client without credentials proceeds anonymously.
@@ -40,7 +40,7 @@ pub(crate) enum Requirement {
 }
 
 /// Returns the access requirement of a method and path.
-pub(crate) fn requirement(method: &Method, path: &str) -> Requirement {
+pub fn requirement(method: &Method, path: &str) -> Requirement {
     use {Permission::*, Requirement::*};
     let is_read = matches!(*method, Method::GET | Method::HEAD);
     // The schema registry ignores trailing slashes.
@@ -162,7 +162,7 @@ fn header_str<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     std::str::from_utf8(headers.get(name)?.as_bytes()).ok()
 }
 
-pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let lines = headers.get_all(header::COOKIE).into_iter().filter_map(|line| line.to_str().ok());
     lines.flat_map(|line| line.split(';')).find_map(|pair| pair.trim().strip_prefix(name)?.strip_prefix('='))
 }
@@ -245,7 +245,7 @@ async fn authenticate_header(
     log_in(security, user, PasswordHash::of(password), origin).await
 }
 
-pub(crate) async fn log_in(
+pub async fn log_in(
     security: &Arc<Security>,
     user: &str,
     password: PasswordHash,
@@ -259,7 +259,7 @@ pub(crate) async fn log_in(
 }
 
 /// Logs in the user that the single sign-on provider authenticated.
-pub(crate) fn sign_on(
+pub fn sign_on(
     security: &Arc<Security>,
     oidc_user: Result<OidcUser, SignOnError>,
     origin: Origin,

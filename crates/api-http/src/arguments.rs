@@ -8,11 +8,12 @@ use axum::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tollgate_node::security::Caller;
-use tollgate_rules::parse_duration_us;
+use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::{model::outcome_name, parse_duration_us};
 use tollgate_schema::value::timestamp::parse_iso8601;
 
 /// A JSON request body. An empty body is treated as `{}`. Errors include the path of the invalid field.
-pub(crate) struct JsonBody<T>(pub(crate) T);
+pub struct JsonBody<T>(pub T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
     type Rejection = ApiError;
@@ -28,7 +29,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for JsonBody<T> {
 }
 
 /// A JSON request body that contains a password. Unlike serde's type errors, its errors omit the value.
-pub(crate) struct SecretBody<T>(pub(crate) T);
+pub struct SecretBody<T>(pub T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
     type Rejection = ApiError;
@@ -45,7 +46,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequest<S> for SecretBody<T> {
 }
 
 /// Query string parameters.
-pub(crate) struct QueryParams<T>(pub(crate) T);
+pub struct QueryParams<T>(pub T);
 
 impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for QueryParams<T> {
     type Rejection = ApiError;
@@ -58,7 +59,7 @@ impl<T: DeserializeOwned, S: Sync> FromRequestParts<S> for QueryParams<T> {
 }
 
 /// A 200 response with a JSON body, which is encoded within the request's memory budget.
-pub(crate) struct Json<T>(pub(crate) T);
+pub struct Json<T>(pub T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
     fn into_response(self) -> Response {
@@ -69,12 +70,12 @@ impl<T: Serialize> IntoResponse for Json<T> {
 /// The schema of a binary body.
 #[derive(utoipa::ToSchema)]
 #[schema(value_type = String, format = Binary)]
-pub(crate) struct Binary(());
+pub struct Binary(());
 
 /// The self-declared author of an action. It is used only if authentication is disabled.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct Author(pub(crate) String);
+pub struct Author(pub String);
 
 impl TryFrom<String> for Author {
     type Error = &'static str;
@@ -89,14 +90,29 @@ impl TryFrom<String> for Author {
 }
 
 /// Returns the authenticated user, or else the author that the request declares.
-pub(crate) fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
+pub fn author_of(caller: &Caller, claim: Option<Author>) -> Option<String> {
     caller.author(claim.map(|person| person.0))
+}
+
+/// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
+pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
+    let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
+    let known = || Outcome::ALL.into_iter().skip(1);
+    let outcome = |word: &str| {
+        known().find(|outcome| outcome_name(*outcome) == word).ok_or_else(|| {
+            let known = known().map(outcome_name).collect::<Vec<_>>().join(", ");
+            ApiError::malformed(format!(
+                "unknown outcome {word:?}; expected a comma-separated list of: {known}"
+            ))
+        })
+    };
+    words.split(',').map(outcome).collect()
 }
 
 /// A duration such as `7d`, in microseconds.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct DurationArg(pub(crate) i64);
+pub struct DurationArg(pub i64);
 
 impl TryFrom<String> for DurationArg {
     type Error = String;
@@ -109,7 +125,7 @@ impl TryFrom<String> for DurationArg {
 /// A timestamp, in microseconds since the Unix epoch.
 #[derive(Deserialize)]
 #[serde(try_from = "String")]
-pub(crate) struct TimestampArg(pub(crate) i64);
+pub struct TimestampArg(pub i64);
 
 impl TryFrom<String> for TimestampArg {
     type Error = String;

@@ -106,7 +106,7 @@ pub(crate) fn set_read_only(is_read_only: bool) {
 }
 
 /// Moves the rest of the handler off the network thread.
-pub(crate) async fn offload_handler() {
+pub async fn offload_handler() {
     with(|budget| budget.is_offloaded = true);
     tokio::task::yield_now().await;
 }

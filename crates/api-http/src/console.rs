@@ -3,7 +3,7 @@
 //! The console needs no installation, loads no external resources, and gets its data from the public HTTP
 //! API.
 
-use crate::{error::ApiError, openapi::ApiDescription};
+use crate::{ApiDescription, error::ApiError};
 use axum::{
     Router,
     extract::{Extension, Path},

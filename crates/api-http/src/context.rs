@@ -8,22 +8,13 @@ use tollgate_node::{
     calls::{latency::Latency, router::CallRouter},
     peers::cluster::Cluster,
     ports::port::Port,
-    runtime::{
-        clock_monitor::ClockMonitor, executors::Executors, replication::Replication,
-        snapshot_thread::SnapshotTrigger, status_board::StatusBoard,
-    },
+    runtime::{executors::Executors, status_board::StatusBoard},
     security::Security,
     traces::Tracer,
 };
 use tollgate_services::{
-    rules::RulesService,
-    schema_registry::Schemas,
-    sql::SqlService,
-    status::{
-        consumer_lag::ConsumerLagSource, historical_packs::HistoricalExposures, identity::NodeIdentity,
-        node_status::StatusSource,
-    },
-    webhooks::WebhookService,
+    rules::RulesService, schema_registry::Schemas, sql::SqlService,
+    status::historical_packs::HistoricalExposures, webhooks::WebhookService,
 };
 use tollgate_sys::memory_pool::MemoryPool;
 
@@ -50,25 +41,10 @@ pub struct HttpContext {
 
 impl HttpContext {
     /// Fails during a rolling upgrade, for an `action` that stores data which older nodes would misread.
-    pub(crate) fn require_upgrade_complete(&self, action: &str) -> Result<(), ApiError> {
+    pub fn require_upgrade_complete(&self, action: &str) -> Result<(), ApiError> {
         let Some(reason) = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade()) else {
             return Ok(());
         };
         Err(ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", format!("cannot {action}: {reason}")))
     }
-}
-
-/// The components behind the endpoints for monitoring, backups and cluster administration.
-pub struct AdminContext {
-    pub webhooks: Arc<WebhookService>,
-    pub identity: NodeIdentity,
-    pub config: Arc<Config>,
-    pub replication: Replication,
-    /// `None` on a single node.
-    pub cluster: Option<Arc<Cluster>>,
-    pub board: Arc<StatusBoard>,
-    pub clock: Arc<ClockMonitor>,
-    pub snapshots: SnapshotTrigger,
-    pub status: Arc<StatusSource>,
-    pub consumer_lag: Arc<dyn ConsumerLagSource>,
 }

@@ -6,12 +6,15 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde::Serialize;
+use tollgate_cluster::consensus::MembershipError;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_node::{
-    calls::{CallError, router::AdmissionError},
+    calls::{CallError, router::AdmissionError, schema_change::SchemaRejection},
     security::{ChangeError, LoginError, PermissionDenied, accounts::AccountsError},
 };
 use tollgate_procedures::parameter::ParameterError;
+use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
+use tollgate_rules::PackError;
 use tollgate_schema::{
     codec::{response::Response as VoltResponse, status::Status},
     ddl::Position,
@@ -24,22 +27,22 @@ const RETRY_AFTER_S: u64 = 1;
 
 /// An error response with a machine-readable `code` and a human-readable `message`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ApiError {
-    pub(crate) status: StatusCode,
-    pub(crate) code: &'static str,
-    pub(crate) message: String,
+pub struct ApiError {
+    pub status: StatusCode,
+    pub code: &'static str,
+    pub message: String,
     /// The name of the invalid parameter, field or header.
-    pub(crate) parameter: Option<String>,
+    pub parameter: Option<String>,
     /// The position of the error in the SQL text.
-    pub(crate) position: Option<Position>,
+    pub position: Option<Position>,
     /// The SQLSTATE of an error in a PL/pgSQL procedure.
-    pub(crate) sqlstate: Option<Box<str>>,
+    pub sqlstate: Option<Box<str>>,
     /// The `Retry-After` value in seconds, if the error is transient.
-    pub(crate) retry_after_s: Option<u64>,
+    pub retry_after_s: Option<u64>,
 }
 
 impl ApiError {
-    pub(crate) fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
+    pub fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> ApiError {
         ApiError {
             status,
             code,
@@ -51,29 +54,29 @@ impl ApiError {
         }
     }
 
-    pub(crate) fn malformed(message: impl Into<String>) -> ApiError {
+    pub fn malformed(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "malformed_request", message)
     }
 
     /// Creates a 422 error for an invalid parameter.
-    pub(crate) fn parameter(name: &str, reason: impl Into<String>) -> ApiError {
+    pub fn parameter(name: &str, reason: impl Into<String>) -> ApiError {
         let parameter = Some(name.to_string());
         ApiError { parameter, ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", reason) }
     }
 
-    pub(crate) fn not_found(message: impl Into<String>) -> ApiError {
+    pub fn not_found(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::NOT_FOUND, "not_found", message)
     }
 
     /// Creates a 503 error with `Retry-After`, for a transient condition.
-    pub(crate) fn unavailable(code: &'static str, message: impl Into<String>) -> ApiError {
+    pub fn unavailable(code: &'static str, message: impl Into<String>) -> ApiError {
         ApiError {
             retry_after_s: Some(RETRY_AFTER_S),
             ..ApiError::new(StatusCode::SERVICE_UNAVAILABLE, code, message)
         }
     }
 
-    pub(crate) fn internal(message: impl Into<String>) -> ApiError {
+    pub fn internal(message: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal_error", message)
     }
 
@@ -208,9 +211,45 @@ impl From<AdmissionError> for ApiError {
     }
 }
 
+impl From<MembershipError> for ApiError {
+    fn from(error: MembershipError) -> ApiError {
+        match error {
+            MembershipError::NotLeader | MembershipError::Busy => {
+                ApiError::unavailable("busy", error.to_string())
+            }
+            _ => ApiError::new(StatusCode::CONFLICT, "refused", error.to_string()),
+        }
+    }
+}
+
+impl From<SchemaRejection> for ApiError {
+    fn from(rejection: SchemaRejection) -> ApiError {
+        let text = rejection.to_string();
+        match rejection {
+            SchemaRejection::Call(error) => error.into(),
+            SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
+            SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
+            SchemaRejection::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
+            SchemaRejection::TestsFailed(_) => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "tests_failed", text)
+            }
+            SchemaRejection::Unknown(_) => ApiError::not_found(text),
+            SchemaRejection::RulesetChanged { .. } => {
+                ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)
+            }
+            SchemaRejection::Change(SchemaChangeError::Registry(RegistryError::Pack(
+                PackError::Invalid { .. },
+            ))) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text),
+            SchemaRejection::Change(_) | SchemaRejection::User(_) => {
+                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_schema", text)
+            }
+        }
+    }
+}
+
 /// The body of an error response.
 #[derive(Serialize, ToSchema)]
-pub(crate) struct ErrorResponse<'a> {
+pub struct ErrorResponse<'a> {
     error: ErrorDetails<'a>,
 }
 
@@ -249,7 +288,10 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tollgate_cluster::consensus::MembershipError;
     use tollgate_engine::failure::InvalidParameter;
+    use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
+    use tollgate_rules::PackError;
 
     #[test]
     fn failure_kinds_map_to_status_and_code() {

@@ -1,11 +1,10 @@
 //! Authenticates and authorizes a request, then dispatches it to a policy endpoint or a built-in route.
 
 use crate::{
-    HttpContext,
+    ApiDescription, HttpContext,
     access::{self, Action, Requirement},
     body, budget,
     error::ApiError,
-    openapi::ApiDescription,
     policies, query_check, revocation, schemas, spans,
 };
 use axum::{

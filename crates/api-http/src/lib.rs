@@ -4,84 +4,55 @@
 //! `access` (authorization) to `handlers`. On a follower, `relay` forwards it to the leader. Most other
 //! modules implement one group of endpoints, and `openapi` derives their description.
 
-mod access;
-mod accounts;
+pub mod access;
 mod activity;
-mod admin;
-mod api_keys;
-mod arguments;
-mod backup;
+pub mod arguments;
 mod bank_messages;
 mod body;
-mod budget;
+pub mod budget;
 mod call;
-mod cases;
-mod casework;
-mod cluster;
-mod comments;
 mod connection;
 mod console;
 mod context;
-mod decisions;
-mod drafts;
-mod entities;
-mod error;
-mod exports;
+pub mod error;
 mod handlers;
-mod health;
-mod histories;
 mod import;
-mod jobs;
 mod lists;
+pub mod masking;
 mod max_age;
 mod mcp;
-mod metrics;
 mod model_files;
-mod openapi;
 mod origins;
-mod pack_edits;
-mod pack_tools;
-mod packs;
-mod parameters;
-mod policies;
-mod procedures;
+pub mod parameters;
+pub mod policies;
+pub mod procedures;
 mod query_check;
-pub mod recovering;
 mod relay;
 mod results;
 mod revocation;
 mod schemas;
-mod search;
-mod session;
+pub mod search;
 mod spans;
 mod sql;
-mod status;
 mod streams;
 mod tokens;
-mod versions;
 mod volt_json;
-mod webhooks;
 
 use axum::http::{Method, StatusCode, Uri};
 #[doc(hidden)]
 pub use body::decoded_bytes;
-pub use context::{AdminContext, HttpContext};
+pub use context::HttpContext;
 use error::ApiError;
 use origins::OriginPolicy;
-use std::sync::Arc;
+pub use query_check::ApiDescription;
+use std::{net::SocketAddr, sync::Arc};
 use tollgate_procedures::Procedure;
 use tollgate_services::sql::system_procedures::SystemProcedures;
-use utoipa::OpenApi as _;
 use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// Serves the HTTP API on `listener` until the task is canceled.
-pub async fn serve(
-    listener: tokio::net::TcpListener,
-    context: Arc<HttpContext>,
-    system: Arc<dyn SystemProcedures>,
-    admin: Arc<AdminContext>,
-) {
-    let (routes, description) = router(&context, system, admin).split_for_parts();
+pub async fn serve(listener: tokio::net::TcpListener, context: Arc<HttpContext>, routes: OpenApiRouter) {
+    let (routes, description) = routes.split_for_parts();
     let routes = routes
         .fallback(async |uri: Uri| policies::path_not_found(&uri))
         .method_not_allowed_fallback(wrong_method);
@@ -90,64 +61,32 @@ pub async fn serve(
         origin_policy: OriginPolicy::new(&context.config),
         memory_pool: context.memory_pool.clone(),
         relay: context.cluster.clone().map(relay),
-        handlers: handlers::Handlers::new(context.clone(), routes, openapi::ApiDescription(description)),
+        handlers: handlers::Handlers::new(context.clone(), routes, ApiDescription(description)),
     };
     connection::accept(listener, Arc::new(service), context.port.clone()).await;
 }
 
-fn router(
+/// Returns the routes of this crate. `address` is the address of the HTTP listener.
+pub fn routes(
     context: &Arc<HttpContext>,
     system: Arc<dyn SystemProcedures>,
-    admin: Arc<AdminContext>,
+    address: SocketAddr,
 ) -> OpenApiRouter {
-    let volt_json =
-        volt_json::VoltJson { context: context.clone(), address: admin.identity.addresses.http, system };
-    let maintenance = OpenApiRouter::new()
-        .routes(routes!(admin::snapshot))
-        .routes(routes!(admin::accept_clock))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let backup = OpenApiRouter::new()
-        .routes(routes!(backup::show, backup::send))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let monitoring = OpenApiRouter::new()
-        .routes(routes!(exports::show))
-        .routes(routes!(health::show))
-        .routes(routes!(status::show))
-        .routes(routes!(metrics::show))
-        .merge(cluster::routes())
-        .with_state(admin);
-    OpenApiRouter::with_openapi(openapi::Root::openapi())
+    let volt_json = volt_json::VoltJson { context: context.clone(), address, system };
+    OpenApiRouter::new()
         .routes(routes!(procedures::call))
         .routes(routes!(sql::handle))
         .routes(routes!(streams::list))
         .routes(routes!(streams::read))
         .routes(routes!(import::handle))
         .routes(routes!(mcp::handle))
-        .routes(routes!(openapi::show))
-        .merge(decisions::routes())
         .merge(search::routes())
         .merge(activity::routes())
-        .merge(entities::routes())
-        .merge(histories::routes())
         .merge(lists::routes())
         .merge(tokens::routes())
-        .merge(packs::routes())
-        .routes(routes!(pack_edits::handle))
-        .merge(drafts::routes())
-        .merge(pack_tools::routes())
         .merge(model_files::routes())
-        .merge(cases::routes())
-        .merge(casework::routes())
-        .merge(comments::routes())
-        .merge(session::routes())
-        .merge(accounts::routes())
-        // Confluent specifies the registry's API, and the console is not an API.
         .merge(schemas::routes().merge(console::routes()).into())
         .with_state(context.clone())
-        .merge(jobs::routes(context))
-        .merge(monitoring)
-        .merge(maintenance)
-        .merge(backup)
         .merge(volt_json::routes().with_state(Arc::new(volt_json)))
 }
 

@@ -3,8 +3,8 @@
 use crate::{
     HttpContext,
     arguments::{Json, JsonBody, QueryParams},
-    decisions::masked_entries,
     error::ApiError,
+    masking::masked_entries,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};

@@ -171,7 +171,7 @@ fn by_name<'a>(
 
 /// Returns whether a named parameter can be omitted. It then becomes NULL, except that a table's default
 /// procedures apply their own defaults. A parameter of a PL/pgSQL procedure needs a default.
-pub(crate) fn is_optional(procedure: &Procedure, parameter: &Parameter) -> bool {
+pub fn is_optional(procedure: &Procedure, parameter: &Parameter) -> bool {
     parameter.omittable || parameter.nullable && procedure.signature.is_none()
 }
 

@@ -39,7 +39,7 @@ use tollgate_sys::clock;
 pub(crate) const PAST_DEADLINE: &str = "Not evaluated within the deadline";
 
 /// The query parameter that evaluates an event without storing anything.
-pub(crate) const DRY_RUN: &str = "dry_run";
+pub const DRY_RUN: &str = "dry_run";
 
 static DEADLINE_MS: HeaderName = HeaderName::from_static("deadline-ms");
 

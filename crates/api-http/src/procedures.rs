@@ -81,7 +81,7 @@ pub(crate) async fn call(
 }
 
 /// Returns the value of the optional `Idempotency-Key` header.
-pub(crate) fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
+pub fn identity(headers: &HeaderMap) -> Result<Option<&[u8]>, ApiError> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else { return Ok(None) };
     let key = value.as_bytes();
     if key.is_empty() || key.len() > limits::IDENTITY_BYTES_MAX {

@@ -3,11 +3,52 @@
 //!
 //! An endpoint accepts the parameters that its OpenAPI operation declares.
 
-use crate::{error::ApiError, openapi::ApiDescription, schemas, volt_json};
+use crate::{error::ApiError, schemas, volt_json};
 use axum::http::{Method, Uri};
 use tollgate_node::security::oidc::CALLBACK;
 use tollgate_rules::model::is_server_path;
-use utoipa::openapi::{RefOr, path::ParameterIn};
+use utoipa::openapi::{
+    OpenApi, RefOr,
+    path::{Operation, ParameterIn},
+};
+
+/// The description of the built-in endpoints.
+pub struct ApiDescription(pub OpenApi);
+
+impl ApiDescription {
+    /// Returns each operation with its method and path template.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = (&'static str, &str, &Operation)> {
+        self.0.paths.paths.iter().flat_map(|(path, item)| {
+            [
+                ("GET", &item.get),
+                ("POST", &item.post),
+                ("PUT", &item.put),
+                ("PATCH", &item.patch),
+                ("DELETE", &item.delete),
+            ]
+            .into_iter()
+            .filter_map(|(method, operation)| Some((method, path.as_str(), operation.as_ref()?)))
+        })
+    }
+
+    /// Renders the endpoint list as an HTML page.
+    pub(crate) fn page(&self) -> String {
+        let rows = self.operations().map(|(method, path, operation)| {
+            let path_html = match method {
+                "GET" if !path.contains('{') => format!("<a href=\"{path}\">{path}</a>"),
+                _ => path.to_string(),
+            };
+            let summary = operation.summary.as_deref().unwrap_or_default();
+            format!("<tr><td>{method}</td><td>{path_html}</td><td>{summary}</td></tr>\n")
+        });
+        format!(
+            "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Tollgate</title>\n\
+             <h1>Tollgate {}</h1>\n<p><a href=\"/console/\">Web console</a></p>\n<table>\n{}</table>\n</html>\n",
+            env!("CARGO_PKG_VERSION"),
+            rows.collect::<String>()
+        )
+    }
+}
 
 /// Checks the query string of a request.
 pub(crate) fn check(api: &ApiDescription, method: &Method, uri: &Uri) -> Result<(), ApiError> {

@@ -95,7 +95,9 @@ fn front_ends_do_not_depend_on_each_other() {
         let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();
         let forbidden = dependencies
             .filter_map(toml::Value::as_str)
-            .filter(|d| d.starts_with("tollgate-api-") || *d == "tollgate");
+            .filter(|d| d.starts_with("tollgate-api-") || *d == "tollgate")
+            // These two crates form one front end.
+            .filter(|dependency| (name, *dependency) != ("tollgate-api-http-admin", "tollgate-api-http"));
         found.extend(forbidden.map(|dependency| format!("{name} depends on {dependency}")));
     }
     assert_no_violations("code that front ends share belongs in `services` or `protocol`", &found);

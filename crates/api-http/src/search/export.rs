@@ -124,7 +124,7 @@ impl Export {
 }
 
 /// Formats a field according to RFC 4180. Text that a spreadsheet would evaluate gets a leading apostrophe.
-pub(crate) fn field(value: &Value) -> String {
+pub fn field(value: &Value) -> String {
     let text = match value {
         Value::Null => return String::new(),
         Value::String(text) => text,

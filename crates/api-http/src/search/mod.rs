@@ -1,6 +1,6 @@
 //! Decision search: `/api/v1/decisions`, its CSV export and its totals (docs/guides/searching.md).
 
-pub(crate) mod export;
+pub mod export;
 mod pages;
 mod parameters;
 mod totals;

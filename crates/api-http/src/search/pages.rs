@@ -1,7 +1,7 @@
 //! Runs a search across the partitions, one page at a time.
 
 use super::parameters::{is_personal, selected};
-use crate::{HttpContext, decisions::masked_for, error::ApiError};
+use crate::{HttpContext, error::ApiError, masking::masked_for};
 use std::sync::Arc;
 use tollgate_casework::{
     explanation,

@@ -1,6 +1,10 @@
 //! Validates and authorizes the filter parameters that the search endpoints share.
 
-use crate::{HttpContext, arguments::TimestampArg, decisions::parse_outcomes, error::ApiError};
+use crate::{
+    HttpContext,
+    arguments::{TimestampArg, parse_outcomes},
+    error::ApiError,
+};
 use serde::Deserialize;
 use std::{collections::BTreeSet, fmt::Display, sync::Arc};
 use tollgate_casework::{

@@ -22,7 +22,7 @@ impl Job {
         candidate: &PackDef,
         policy: Option<&str>,
         period: Period,
-        out: impl Write + Send,
+        out: Box<dyn Write + Send>,
     ) -> Result<()> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
         let (views, registry) = self.snapshot()?;

@@ -75,7 +75,7 @@ pub(super) async fn export(
     let ((sender, chunks), period) = (mpsc::channel(4), period(request.since, request.until));
     let out = ChunkWriter { sender, runtime: Handle::current(), buffer: Vec::new() };
     let events = start_job(&context, &lock, caller, move |job| {
-        let result = job.export_training_set(&pack, request.policy.as_deref(), period, out);
+        let result = job.export_training_set(&pack, request.policy.as_deref(), period, Box::new(out));
         result.inspect_err(|error| tracing::warn!(pack = pack.name, %error, "training set export failed"))
     })?;
     let mut download = Download { first: None, chunks, events };

@@ -3,9 +3,9 @@
 use crate::{
     HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, QueryParams, TimestampArg, author_of},
-    decisions::{masked_entries, masked_for},
     entities::links::{LinkFilter, search},
     error::ApiError,
+    masking::{masked_entries, masked_for},
     procedures,
 };
 use axum::{

@@ -6,9 +6,9 @@
 
 use crate::{
     HttpContext,
-    arguments::{Json, QueryParams, TimestampArg},
-    decisions::{masked_for, parse_outcomes},
+    arguments::{Json, QueryParams, TimestampArg, parse_outcomes},
     error::ApiError,
+    masking::masked_for,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};

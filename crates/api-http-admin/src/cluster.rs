@@ -5,7 +5,7 @@ use crate::{AdminContext, arguments::JsonBody, error::ApiError};
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Deserialize;
 use std::{sync::Arc, time::Duration};
-use tollgate_cluster::consensus::{Consensus, MembershipError, TICK_MS};
+use tollgate_cluster::consensus::{Consensus, TICK_MS};
 use tollgate_node::{
     calls::router::AdmissionError,
     peers::{cluster::Cluster, report::ClusterReport},
@@ -114,15 +114,4 @@ fn named_member(cluster: &Cluster, selector: NodeSelector) -> Result<Option<u64>
         ApiError::parameter("node", format!("unknown cluster member; expected one of: {}", names.join(", ")))
     };
     found.map(|node| Some(node.member)).ok_or_else(unknown)
-}
-
-impl From<MembershipError> for ApiError {
-    fn from(error: MembershipError) -> ApiError {
-        match error {
-            MembershipError::NotLeader | MembershipError::Busy => {
-                ApiError::unavailable("busy", error.to_string())
-            }
-            _ => ApiError::new(StatusCode::CONFLICT, "refused", error.to_string()),
-        }
-    }
 }

@@ -6,16 +6,16 @@ use crate::{
     budget,
     error::ApiError,
     histories,
+    masking::masked_for,
 };
 use axum::extract::{Extension, Path, State};
-use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::sync::Arc;
 use tollgate_casework::{
     decisions::{DecisionFind, EncodedDecision},
     explanation,
     histories::first_key,
-    masking,
     responses::DecisionExplanation,
 };
 use tollgate_node::{calls::system::SystemCalls, security::Caller};
@@ -23,7 +23,7 @@ use tollgate_procedures::transaction::Outcome;
 use tollgate_registry::Registry;
 use tollgate_rules::{
     Policy, decision_id,
-    model::{DecisionId, iso, outcome_name},
+    model::{DecisionId, iso},
     parse_id,
     runtime::stored_decision::StoredDecision,
 };
@@ -34,21 +34,6 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
     OpenApiRouter::new().routes(routes!(summary)).routes(routes!(explain))
-}
-
-/// Parses a comma-separated list of outcomes. Returns all outcomes for `None`.
-pub(crate) fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
-    let Some(words) = words else { return Ok(Outcome::ALL.to_vec()) };
-    let known = || Outcome::ALL.into_iter().skip(1);
-    let outcome = |word: &str| {
-        known().find(|outcome| outcome_name(*outcome) == word).ok_or_else(|| {
-            let known = known().map(outcome_name).collect::<Vec<_>>().join(", ");
-            ApiError::malformed(format!(
-                "unknown outcome {word:?}; expected a comma-separated list of: {known}"
-            ))
-        })
-    };
-    words.split(',').map(outcome).collect()
 }
 
 fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {
@@ -130,49 +115,6 @@ async fn explanation_response(
     let mut masked = masked_for(context, registry, caller, explained, "decision").await?;
     masked.version_number = ruleset.and_then(|ruleset| versions.number(ruleset));
     Ok(Json(masked))
-}
-
-/// Masks the personal data in `response` that the caller may not see. `source` names the data in the audit
-/// log.
-pub(crate) async fn masked_for<T: Serialize + DeserializeOwned>(
-    context: &HttpContext,
-    registry: &Registry,
-    caller: &Caller,
-    response: T,
-    source: &str,
-) -> Result<T, ApiError> {
-    if context.security.is_auth_disabled() {
-        return Ok(response);
-    }
-    let response = serde_json::to_value(response).map_err(masking_failed)?;
-    let mut historical = Vec::new();
-    for version in masking::historical_rulesets(registry.mask_context(), &response) {
-        historical.extend(context.historical_exposures.get(&context.router, version).await?);
-    }
-    let mask = |response: &mut Value| masking::mask(registry.mask_context(), &historical, response);
-    serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
-}
-
-/// Like [`masked_for`], but for ledger or list entries. `writes` selects the policies that create them.
-pub(crate) fn masked_entries<T: Serialize + DeserializeOwned>(
-    context: &HttpContext,
-    caller: &Caller,
-    writes: impl Fn(&Policy) -> bool,
-    response: T,
-    source: &str,
-) -> Result<T, ApiError> {
-    if context.security.is_auth_disabled() {
-        return Ok(response);
-    }
-    let (registry, response) =
-        (context.router.registry(), serde_json::to_value(response).map_err(masking_failed)?);
-    let mask = |response: &mut Value| masking::mask_entries(registry.mask_context(), writes, response);
-    serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
-}
-
-/// Discards the error message, which could quote a personal value.
-fn masking_failed(_: serde_json::Error) -> ApiError {
-    ApiError::internal("cannot mask the personal data in the response".to_string())
 }
 
 type FoundDecision = (DecisionId, StoredDecision<'static>);

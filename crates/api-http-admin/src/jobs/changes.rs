@@ -202,5 +202,5 @@ fn csv_line(change: &ChangedDecision) -> String {
 }
 
 fn csv_text(text: &str) -> String {
-    crate::search::export::field(&text.into())
+    tollgate_api_http::search::export::field(&text.into())
 }

@@ -9,8 +9,8 @@ use crate::{
     HttpContext,
     arguments::{Json, QueryParams},
     budget,
-    decisions::masked_for,
     error::ApiError,
+    masking::masked_for,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};

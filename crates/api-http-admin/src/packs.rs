@@ -18,16 +18,12 @@ use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_config::limits;
 use tollgate_node::{
-    calls::{models, schema_change::SchemaRejection, system},
+    calls::{models, system},
     security::Caller,
 };
-use tollgate_registry::{
-    Registry,
-    registry::{RegistryError, check_pack},
-    schema_change::SchemaChangeError,
-};
+use tollgate_registry::{Registry, registry::check_pack};
 use tollgate_rules::{
-    Diagnostic, PackError,
+    Diagnostic,
     compile::costs,
     deploy::{
         deployments::{DeploymentEntry, DeploymentKind, DeploymentTerms, DeploymentsRead, common_base},
@@ -682,29 +678,4 @@ async fn history(State(context): AppState, Path(name): Path<String>) -> Result<J
         history: lines.iter().map(|line| line.describe(&versions)).collect(),
         guards: guards_of(&pack),
     }))
-}
-
-impl From<SchemaRejection> for ApiError {
-    fn from(rejection: SchemaRejection) -> ApiError {
-        let text = rejection.to_string();
-        match rejection {
-            SchemaRejection::Call(error) => error.into(),
-            SchemaRejection::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, "forbidden", text),
-            SchemaRejection::Upgrade(_) => ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", text),
-            SchemaRejection::Conflict(_) => ApiError::new(StatusCode::CONFLICT, "deploy_conflict", text),
-            SchemaRejection::TestsFailed(_) => {
-                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "tests_failed", text)
-            }
-            SchemaRejection::Unknown(_) => ApiError::not_found(text),
-            SchemaRejection::RulesetChanged { .. } => {
-                ApiError::new(StatusCode::PRECONDITION_FAILED, "ruleset_changed", text)
-            }
-            SchemaRejection::Change(SchemaChangeError::Registry(RegistryError::Pack(
-                PackError::Invalid { .. },
-            ))) => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_rules", text),
-            SchemaRejection::Change(_) | SchemaRejection::User(_) => {
-                ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_schema", text)
-            }
-        }
-    }
 }

@@ -3,10 +3,10 @@
 use super::Directory;
 use crate::{
     HttpContext,
-    arguments::{Json, QueryParams, TimestampArg},
+    arguments::{Json, QueryParams, TimestampArg, parse_outcomes},
     budget,
-    decisions::{masked_for, parse_outcomes},
     error::ApiError,
+    masking::masked_for,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};

@@ -4,8 +4,8 @@ use crate::{
     HttpContext,
     arguments::{Author, Json, JsonBody, QueryParams, author_of},
     casework::require_personal,
-    decisions::masked_for,
     error::ApiError,
+    masking::masked_for,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,9 @@
 //! Adds an operation to the OpenAPI document for each stored procedure and each policy endpoint.
 
 use super::{json_content, reference, values};
-use crate::parameters::is_optional;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
+use tollgate_api_http::parameters::is_optional;
 use tollgate_config::limits::IDENTITY_BYTES_MAX;
 use tollgate_procedures::{Kind, Procedure};
 use tollgate_registry::Registry;
@@ -148,7 +148,7 @@ impl Builder<'_> {
             "schema": { "type": "integer", "minimum": 1 },
         })];
         options.push(json!({
-            "name": crate::policies::DRY_RUN,
+            "name": tollgate_api_http::policies::DRY_RUN,
             "in": "query",
             "description": "Returns the decision that the event would receive, without storing or counting it",
             "schema": { "type": "boolean" },

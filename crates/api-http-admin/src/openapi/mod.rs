@@ -18,9 +18,9 @@ use crate::{
 use axum::{Extension, extract::State, http::Method};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tollgate_api_http::ApiDescription;
 use tollgate_registry::Registry;
 use tollgate_rules::model::is_server_path;
-use utoipa::openapi::{OpenApi, path::Operation};
 
 /// The part of the document that does not belong to any route.
 #[derive(utoipa::OpenApi)]
@@ -30,61 +30,23 @@ use utoipa::openapi::{OpenApi, path::Operation};
 )]
 pub(crate) struct Root;
 
-/// The description of the built-in endpoints.
-pub(crate) struct ApiDescription(pub(crate) OpenApi);
-
-impl ApiDescription {
-    /// Returns each operation with its method and path template.
-    pub(crate) fn operations(&self) -> impl Iterator<Item = (&'static str, &str, &Operation)> {
-        self.0.paths.paths.iter().flat_map(|(path, item)| {
-            [
-                ("GET", &item.get),
-                ("POST", &item.post),
-                ("PUT", &item.put),
-                ("PATCH", &item.patch),
-                ("DELETE", &item.delete),
-            ]
-            .into_iter()
-            .filter_map(|(method, operation)| Some((method, path.as_str(), operation.as_ref()?)))
-        })
-    }
-
-    /// Renders the endpoint list as an HTML page.
-    pub(crate) fn page(&self) -> String {
-        let rows = self.operations().map(|(method, path, operation)| {
-            let path_html = match method {
-                "GET" if !path.contains('{') => format!("<a href=\"{path}\">{path}</a>"),
-                _ => path.to_string(),
+fn document(api: &ApiDescription, registry: &Registry) -> Value {
+    let mut document = json!(api.0);
+    deployed::add_operations(&mut document, registry);
+    for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
+        for (method, operation) in item.as_object_mut().into_iter().flatten() {
+            let requirement = match method.to_uppercase().parse::<Method>() {
+                Ok(method) if is_server_path(path) => access::requirement(&method, path),
+                _ => Requirement::Login,
             };
-            let summary = operation.summary.as_deref().unwrap_or_default();
-            format!("<tr><td>{method}</td><td>{path_html}</td><td>{summary}</td></tr>\n")
-        });
-        format!(
-            "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Tollgate</title>\n\
-             <h1>Tollgate {}</h1>\n<p><a href=\"/console/\">Web console</a></p>\n<table>\n{}</table>\n</html>\n",
-            env!("CARGO_PKG_VERSION"),
-            rows.collect::<String>()
-        )
-    }
-
-    fn document(&self, registry: &Registry) -> Value {
-        let mut document = json!(self.0);
-        deployed::add_operations(&mut document, registry);
-        for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
-            for (method, operation) in item.as_object_mut().into_iter().flatten() {
-                let requirement = match method.to_uppercase().parse::<Method>() {
-                    Ok(method) if is_server_path(path) => access::requirement(&method, path),
-                    _ => Requirement::Login,
-                };
-                add_access_and_errors(operation, requirement);
-            }
+            add_access_and_errors(operation, requirement);
         }
-        webhooks::add_messages(&mut document);
-        document["security"] = json!(credentials());
-        document["components"]["securitySchemes"] = security_schemes();
-        document["components"]["responses"] = error_responses();
-        document
     }
+    webhooks::add_messages(&mut document);
+    document["security"] = json!(credentials());
+    document["components"]["securitySchemes"] = security_schemes();
+    document["components"]["responses"] = error_responses();
+    document
 }
 
 /// Get the OpenAPI document, including the deployed policies and procedures
@@ -98,7 +60,7 @@ pub(crate) async fn show(
 ) -> Json<Value> {
     // The document grows with the schema, and building it must not delay decisions.
     budget::offload_handler().await;
-    Json(api.document(&context.router.registry()))
+    Json(document(&api, &context.router.registry()))
 }
 
 fn add_access_and_errors(operation: &mut Value, requirement: Requirement) {

@@ -5,8 +5,8 @@ use crate::{
     HttpContext,
     arguments::{Author, DurationArg, Json, JsonBody, author_of},
     budget,
-    decisions::masked_entries,
     error::ApiError,
+    masking::masked_entries,
 };
 use axum::{
     extract::{Extension, State},

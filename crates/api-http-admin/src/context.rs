@@ -1,0 +1,30 @@
+//! The additional dependencies of the administrative routes, which the server supplies at startup.
+
+use std::sync::Arc;
+use tollgate_config::Config;
+use tollgate_node::{
+    peers::cluster::Cluster,
+    runtime::{
+        clock_monitor::ClockMonitor, replication::Replication, snapshot_thread::SnapshotTrigger,
+        status_board::StatusBoard,
+    },
+};
+use tollgate_services::{
+    status::{consumer_lag::ConsumerLagSource, identity::NodeIdentity, node_status::StatusSource},
+    webhooks::WebhookService,
+};
+
+/// The components behind the endpoints for monitoring, backups and cluster administration.
+pub struct AdminContext {
+    pub webhooks: Arc<WebhookService>,
+    pub identity: NodeIdentity,
+    pub config: Arc<Config>,
+    pub replication: Replication,
+    /// `None` on a single node.
+    pub cluster: Option<Arc<Cluster>>,
+    pub board: Arc<StatusBoard>,
+    pub clock: Arc<ClockMonitor>,
+    pub snapshots: SnapshotTrigger,
+    pub status: Arc<StatusSource>,
+    pub consumer_lag: Arc<dyn ConsumerLagSource>,
+}
