@@ -1,6 +1,7 @@
 //! Errors that roll back a transaction and are returned to the caller.
 
 use crate::parameter::ParameterError;
+use tollgate_sql::SqlError;
 use tollgate_storage::{WriteError, dynamic::DynamicError};
 
 /// The reason why a transaction was rolled back.
@@ -18,6 +19,9 @@ pub enum Abort {
     /// A row is not valid for its table.
     #[error("{0}")]
     Row(String),
+    /// Existing rows do not fit a new schema.
+    #[error(transparent)]
+    SchemaChange(SqlError),
     /// A SQL statement failed.
     #[error("{0}")]
     Statement(String),

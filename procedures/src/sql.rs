@@ -20,12 +20,12 @@ use tollgate_schema::{
     types::Type,
 };
 use tollgate_sql::{
-    ChangeSize, Column, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Script, SqlError,
-    SqlType, Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
+    ChangeSize, Column, Datum, Environment, ErrorKind, Partitions, PlanBudget, PlanContext, Script, SqlType,
+    Statement, Usage, cast, describe_view, limits::ARRAY_BYTES_MAX, plan,
 };
 use tollgate_storage::{Store, typed::Access};
 
-pub use tollgate_sql::constraints;
+pub use tollgate_sql::{SqlError, constraints};
 
 /// A statement's memory limit for sorting, grouping and joining. Matches VoltDB's temporary table limit.
 const MEMORY_BYTES_MAX: usize = 100 << 20;
@@ -63,9 +63,13 @@ fn compile(
     }))
 }
 
-/// Returns an error message if a procedure or view cannot be planned in `after`. Those that were already
+/// Returns an error if a procedure or view cannot be planned in `after`. Those that were already
 /// broken in `before` are ignored.
-pub fn broken_by_change(before: &Catalog, after: &Catalog, [old, new]: [Resolver<'_>; 2]) -> Option<String> {
+pub fn broken_by_change(
+    before: &Catalog,
+    after: &Catalog,
+    [old, new]: [Resolver<'_>; 2],
+) -> Option<SqlError> {
     // A node plans all procedures and views when it loads the catalog, so they share one planning budget.
     let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
     let procedure = after.procedures.iter().find_map(|declaration| {
@@ -77,9 +81,12 @@ pub fn broken_by_change(before: &Catalog, after: &Catalog, [old, new]: [Resolver
         if same.any(|existing| matches!(compile(existing, false, (before, old), earlier), Some(Err(_)))) {
             return None;
         }
-        Some(format!("procedure {} would be invalid: {error}", declaration.name))
+        Some(SqlError {
+            message: format!("procedure {} would be invalid: {error}", declaration.name),
+            ..error
+        })
     });
-    let reason = procedure.or_else(|| {
+    let mut error = procedure.or_else(|| {
         let plan_error =
             |view, catalog, budget| describe_view(view, &PlanContext::new(catalog), budget).err();
         let was_valid =
@@ -88,16 +95,13 @@ pub fn broken_by_change(before: &Catalog, after: &Catalog, [old, new]: [Resolver
             .query_views
             .iter()
             .find_map(|view| plan_error(view, after, budget).filter(|_| was_valid(view)))?;
-        Some(format!("a view would be invalid: {}", error.message))
+        Some(error.within("a view would be invalid"))
     })?;
-    Some(
-        reason
-            + if budget.is_exhausted() {
-                " (the limit applies to all procedures and views combined)"
-            } else {
-                ""
-            },
-    )
+
+    if budget.is_exhausted() {
+        error.message += " (the limit applies to all procedures and views combined)";
+    }
+    Some(SqlError { position: None, ..error })
 }
 
 /// Returns a warning for each non-materialized view that cannot be planned.

@@ -11,8 +11,8 @@ use std::{
 };
 use tollgate_config::{CompiledSchemas, Config, LogFormat, Override, packs};
 use tollgate_node::{peers::joining, runtime::directory};
-use tollgate_registry::Registry;
-use tollgate_schema::catalog::TableDef;
+use tollgate_registry::{Registry, registry::RegistryError};
+use tollgate_schema::ddl::DdlErrorKind;
 use tollgate_sys::stop::StopSignal;
 
 /// Start a server; Ctrl-C or SIGTERM stops it cleanly
@@ -145,14 +145,14 @@ fn with_schemas(registry: Registry, files: &[PathBuf]) -> Result<Registry> {
     let compiled = registry.catalog().clone();
     files.iter().try_fold(registry, |registry, file| {
         registry.schema_from_source(super::source::schema_file(file)?, []).map_err(|error| {
-            let text = error.to_string();
-            let conflicts = |table: &TableDef| text.contains(&format!(" {} already", table.name));
-            match compiled.tables.iter().any(|table| !table.is_internal() && conflicts(table)) {
-                true => anyhow!(
-                    "{text} (it is compiled into this server; set `compiled_schemas = false` to exclude it)"
-                ),
-                false => error.into(),
+            if let RegistryError::Ddl { error: cause, .. } = &error
+                && let DdlErrorKind::DuplicateRelation(Some(id)) = cause.kind
+                && compiled.tables.get(usize::from(id)).is_some_and(|table| !table.is_internal())
+            {
+                let remedy = "set `compiled_schemas = false` to exclude it";
+                return anyhow!("{error} (it is compiled into this server; {remedy})");
             }
+            error.into()
         })
     })
 }

@@ -26,6 +26,7 @@ fn rejection(schema: &str, change: &str) -> Option<String> {
         return Some(error.to_string());
     }
     tollgate_procedures::sql::broken_by_change(&before, &after, [&|name| Err(format!("no policy {name}")); 2])
+        .map(|error| error.message)
 }
 
 #[test]

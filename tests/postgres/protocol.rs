@@ -12,6 +12,28 @@ fn run_script(client: &mut PostgresClient, script: &[(&str, &str)]) {
 }
 
 #[test]
+fn ddl_sqlstate_does_not_depend_on_quoted_text() {
+    let (_server, mut client) = start();
+    run_script(
+        &mut client,
+        &[
+            ("CREATE TABLE t (a int DEFAULT 'already exists')", "E 22P02…; Z I"),
+            ("CREATE TABLE t (a int DEFAULT 'not supported')", "E 22P02…; Z I"),
+            ("CREATE TABLE 'violates check constraint' (a int)", "E 42601…; Z I"),
+            ("ALTER TABLE notes ADD CHECK (\"already exists\" > 0)", "E 42703…; Z I"),
+            ("CREATE TABLE notes (a int)", "E 42P07…; Z I"),
+            ("CREATE TABLE t (a int, a int)", "E 42701…; Z I"),
+            ("DROP TABLE missing", "E 42P01…; Z I"),
+            ("DROP INDEX missing", "E 42704…; Z I"),
+            ("DROP TABLE accounts", "E 2BP01…; Z I"),
+            ("INSERT INTO notes (id) VALUES (1)", "C INSERT 0 1; Z I"),
+            ("ALTER TABLE notes ADD CHECK (id > 1)", "E 23514…; Z I"),
+            ("ALTER TABLE notes ALTER words SET NOT NULL", "E 23502…; Z I"),
+        ],
+    );
+}
+
+#[test]
 fn rollback_never_appears_to_undo_committed_write() {
     let (_server, mut client) = start();
     let count = "SELECT COUNT(*) FROM notes";

@@ -16,12 +16,9 @@ pub(crate) mod code {
     pub(crate) const OUT_OF_RANGE: Code = "22003";
     pub(crate) const NOT_UTF8: Code = "22021";
     pub(crate) const INVALID_VALUE: Code = "22023";
-    pub(crate) const INVALID_TEXT: Code = "22P02";
     pub(crate) const INVALID_BINARY: Code = "22P03";
     pub(crate) const BAD_COPY_FORMAT: Code = "22P04";
     pub(crate) const CONSTRAINT_VIOLATION: Code = "23000";
-    pub(crate) const NOT_NULL_VIOLATION: Code = "23502";
-    pub(crate) const UNIQUE_VIOLATION: Code = "23505";
     pub(crate) const ACTIVE_TRANSACTION: Code = "25001";
     pub(crate) const READ_ONLY_TRANSACTION: Code = "25006";
     pub(crate) const NO_TRANSACTION: Code = "25P01";
@@ -36,10 +33,8 @@ pub(crate) mod code {
     pub(crate) const SYNTAX: Code = "42601";
     pub(crate) const UNKNOWN_COLUMN: Code = "42703";
     pub(crate) const UNKNOWN_OBJECT: Code = "42704";
-    pub(crate) const UNKNOWN_TABLE: Code = "42P01";
     pub(crate) const DUPLICATE_CURSOR: Code = "42P03";
     pub(crate) const DUPLICATE_STATEMENT: Code = "42P05";
-    pub(crate) const INVALID_DEFINITION: Code = "42P17";
     pub(crate) const INSUFFICIENT_RESOURCES: Code = "53000";
     pub(crate) const OUT_OF_MEMORY: Code = "53200";
     pub(crate) const TOO_MANY_CONNECTIONS: Code = "53300";
@@ -49,35 +44,6 @@ pub(crate) mod code {
     pub(crate) const SHUTDOWN: Code = "57P01";
     pub(crate) const CANNOT_CONNECT_NOW: Code = "57P03";
     pub(crate) const INTERNAL: Code = "XX000";
-}
-
-/// Returns the SQLSTATE of rejected DDL. The parser, planner and store report these errors only as text, so
-/// the first matching phrase decides.
-pub(crate) fn ddl_code(message: &str) -> Code {
-    const PHRASES: [(&[&str], Code); 20] = [
-        (&["violates check constraint"], "23514"),
-        (&["violates unique constraint"], code::UNIQUE_VIOLATION),
-        (&["is not a valid", "NOT NULL"], code::NOT_NULL_VIOLATION),
-        (&["have no value"], code::NOT_NULL_VIOLATION),
-        (&["not supported"], code::NOT_SUPPORTED),
-        (&["drop the dependent object"], "2BP01"),
-        (&["already has a column"], "42701"),
-        (&["constraint ", "already exists"], "42710"),
-        (&["procedure ", "already exists"], "42723"),
-        (&["already exists"], "42P07"),
-        (&["has no column"], code::UNKNOWN_COLUMN),
-        (&["has no key"], code::UNKNOWN_OBJECT),
-        (&[": index ", "does not exist"], code::UNKNOWN_OBJECT),
-        (&[": table ", "does not exist"], code::UNKNOWN_TABLE),
-        (&["line ", ": view ", "does not exist"], code::UNKNOWN_TABLE),
-        (&["out of range"], code::OUT_OF_RANGE),
-        (&["cannot evaluate check constraint"], code::DATA_EXCEPTION),
-        (&[" a valid "], code::DATA_EXCEPTION),
-        (&["cannot convert '"], code::INVALID_TEXT),
-        (&["expected ", ", found "], code::SYNTAX),
-    ];
-    let found = PHRASES.iter().find(|(phrases, _)| phrases.iter().all(|phrase| message.contains(phrase)));
-    found.map_or(code::INVALID_DEFINITION, |(_, code)| code)
 }
 
 /// The contents of an `ErrorResponse` message.
@@ -93,6 +59,8 @@ pub struct Error {
     pub(crate) fields: Vec<(u8, String)>,
     /// Whether the connection is closed after this error.
     pub(crate) is_fatal: bool,
+    /// Whether a running procedure raised this error, in which case it can have any code.
+    pub(crate) is_from_procedure: bool,
 }
 
 pub(crate) type Result<T> = std::result::Result<T, Error>;
@@ -105,6 +73,7 @@ impl Error {
             position: None,
             fields: Vec::new(),
             is_fatal: false,
+            is_from_procedure: false,
         }
     }
 
@@ -128,7 +97,12 @@ impl From<Diagnostic> for Error {
     fn from(Diagnostic { sqlstate, message, detail, hint, context, .. }: Diagnostic) -> Error {
         let fields = [(b'D', detail), (b'H', hint), (b'W', context)];
         let fields = fields.into_iter().filter_map(|(field, text)| Some((field, text?))).collect();
-        Error { code: sqlstate.into(), fields, ..Error::new(code::INTERNAL, message) }
+        Error {
+            code: sqlstate.into(),
+            fields,
+            is_from_procedure: true,
+            ..Error::new(code::INTERNAL, message)
+        }
     }
 }
 

@@ -49,7 +49,7 @@ pub struct Failure {
     pub parameter: Option<InvalidParameter>,
     /// The reason, without the parameter's name.
     pub text: String,
-    /// The error of a PL/pgSQL procedure, which `text` summarizes.
+    /// The error of a PL/pgSQL procedure or a schema change, which `text` summarizes.
     pub exception: Option<Box<Exception>>,
 }
 
@@ -81,6 +81,10 @@ impl Failure {
             Abort::Write(WriteError::NoSpace) => Failure::new(FailureKind::NoSpace, abort.to_string()),
             Abort::Write(error) => Failure::new(FailureKind::Constraint, error.message(catalog)),
             Abort::Row(text) => Failure::new(FailureKind::Constraint, text),
+            Abort::SchemaChange(error) => {
+                let failure = Failure::new(FailureKind::Constraint, &error.message);
+                Failure { exception: Some(error.into()), ..failure }
+            }
             Abort::Statement(text) => Failure::new(FailureKind::Statement, text),
             Abort::Exception(exception) => {
                 let kind = match exception.cause {

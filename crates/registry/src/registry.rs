@@ -27,6 +27,7 @@ use tollgate_casework::{
 use tollgate_procedures::{
     builtin, defaults, loaders,
     procedure::Procedure,
+    sql::SqlError,
     tasks::{self, Tasks},
     transaction::{RULES_MAX, RuleEvaluator},
 };
@@ -59,9 +60,9 @@ pub enum RegistryError {
     Pack(#[from] PackError),
     #[error("table {table} must match the definition compiled into {procedures}: {reason}")]
     Needed { procedures: String, table: String, reason: String },
-    /// The change would break a SQL procedure or a view.
-    #[error("{0}")]
-    Sql(String),
+    /// The change conflicts with a SQL procedure, a view, a constraint or existing rows.
+    #[error(transparent)]
+    Sql(SqlError),
     #[error("too many schema changes since startup; restart the server")]
     TooManyProcedures,
 }

@@ -212,8 +212,8 @@ impl SchemaChange {
     ) -> Result<SchemaChange, SchemaChangeError> {
         let after = registry.with_derived_tables(&before, Arc::new(after).into());
         registry.check(&after)?;
-        if let Some(reason) = constraints::broken_by_change(&before, &after) {
-            return Err(SchemaChangeError::Declaration(reason));
+        if let Some(error) = constraints::broken_by_change(&before, &after) {
+            return Err(RegistryError::Sql(error).into());
         }
         if declared.is_none() {
             check_row_cost(&before, &after).map_err(SchemaChangeError::Declaration)?;
@@ -225,7 +225,7 @@ impl SchemaChange {
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
             let message = format!("the schema and rules would total {} bytes", rules.ddl.len());
             let message = format!("{message}; the limit is {}", ddl::DDL_BYTES_MAX);
-            return Err(DdlError { line: 1, column: 1, message }.into());
+            return Err(DdlError::at(ddl::Position { line: 1, column: 1 }, message).into());
         }
         let next = NextCatalog::from(&*after);
         // The WAL stores the catalog as DDL. If that DDL could not be parsed, no node could start.
@@ -278,9 +278,10 @@ impl SchemaChange {
         partition: u16,
         snapshot: ReadSnapshot,
         pause: &mut dyn FnMut(),
-    ) -> Result<usize, String> {
+    ) -> Result<usize, SchemaChangeError> {
         let prepared = lock(&self.prepared[usize::from(partition)]).catch_up(snapshot, pause);
-        prepared.map_err(|error| error.message(&self.after))
+        prepared
+            .map_err(|error| RegistryError::Sql(constraints::existing_rows_error(error, &self.after)).into())
     }
 
     /// Returns a step that makes the partition track written rows. Run it once, between the first and the
@@ -357,7 +358,8 @@ impl Task for SchemaChange {
                 }
                 None => store.change_catalog(self.next.clone(), self.now_us),
             };
-            changed.map_err(|error| Abort::Row(error.message(&self.after)))?;
+            changed
+                .map_err(|error| Abort::SchemaChange(constraints::existing_rows_error(error, &self.after)))?;
             if let Some(declared) = &self.declared {
                 store_declarations(store, declared, self.now_us)?;
             }
@@ -398,7 +400,7 @@ impl Task for PreparationStep {
             Step::TrackWrites => Ok(vec![preparation.start_tracking(store).into()]),
             Step::ApplyTrackedWrites(rows) => match preparation.copy_written(store, rows) {
                 Ok(left) => Ok(vec![left.written as i64, left.unlisted as i64]),
-                Err(error) => Err(Abort::Row(error.message(&self.after))),
+                Err(error) => Err(Abort::SchemaChange(constraints::existing_rows_error(error, &self.after))),
             },
         }
     }

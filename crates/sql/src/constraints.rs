@@ -16,7 +16,7 @@ use tollgate_schema::{
     row::{RowRef, Slot},
     value::Value,
 };
-use tollgate_storage::{CheckFailure, RowValidator, WriteError};
+use tollgate_storage::{CatalogChangeError, CheckFailure, RowValidator, WriteError};
 
 /// The work that the CHECK constraints of a table may do for one row, plus [`STEPS_PER_BYTE`] for its size.
 const STEPS_MAX: usize = 1 << 22;
@@ -53,17 +53,19 @@ pub fn check_error(table: &TableDef, check: &CheckDef) -> Option<String> {
 }
 
 /// Describes the first invalid CHECK constraint or default in the tables that a schema change modifies.
-pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<String> {
+pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<SqlError> {
     let budget = PlanBudget::default();
     let mut changed = after.tables.iter().enumerate().filter(|(id, new)| before.tables.get(*id) != Some(new));
     changed.find_map(|(_, table)| {
         if let Some(column) = table.columns.iter().find(|it| !is_valid(&it.default, it.declared_type())) {
             let (table, name, wanted) = (&table.name, &column.name, column.declared_type());
-            return Some(format!("the DEFAULT of {table}.{name} requires a valid {wanted}"));
+            return Some(SqlError::value(format!("the DEFAULT of {table}.{name} requires a valid {wanted}")));
         }
         table.checks.iter().find_map(|check| {
             let error = plan_check(table, &check.sql, &budget).err()?;
-            Some(format!("constraint {} of {} would be invalid: {}", check.name, table.name, error.message))
+            let error =
+                error.within(format_args!("constraint {} of {} would be invalid", check.name, table.name));
+            Some(SqlError { position: None, ..error })
         })
     })
 }
@@ -122,6 +124,18 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
     let context = &mut Context::new(plan.frame, Partitions::Snapshots(&[]), &mut environment);
     plan.loads.iter().for_each(|load| context.slots[load.slot] = load.read(row));
     stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(context))
+}
+
+/// Converts the error for existing rows that do not fit the new `catalog`.
+pub fn existing_rows_error(error: CatalogChangeError, catalog: &Catalog) -> SqlError {
+    let is_nullable = |table, column: u16| catalog.table(table).columns[usize::from(column)].nullable;
+    let state = match error {
+        CatalogChangeError::Value { table, column } if is_nullable(table, column) => "22000",
+        CatalogChangeError::Value { .. } | CatalogChangeError::NoDefault { .. } => "23502",
+        CatalogChangeError::Stream { .. } | CatalogChangeError::Partitioning { .. } => "42P17",
+        CatalogChangeError::Write(error) => sqlstate(error),
+    };
+    SqlError::coded(state, error.message(catalog))
 }
 
 /// Returns the SQLSTATE of a rejected write.

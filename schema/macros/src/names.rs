@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use proc_macro2::Span;
 use quote::format_ident;
 use syn::Ident;
-use tollgate_schema::ddl::DdlError;
+use tollgate_schema::ddl::{DdlError, DdlErrorKind};
 
 use crate::{column::Column, row::Table};
 
@@ -110,6 +110,7 @@ fn error_at_declaration(ddl: &str, names: &[&String], message: String) -> DdlErr
     }
     let line = ddl[..at].rsplit('\n').next().unwrap_or_default();
     DdlError {
+        kind: DdlErrorKind::InvalidDefinition,
         line: ddl[..at].matches('\n').count() as u32 + 1,
         column: line.chars().count() as u32 + 1,
         message,

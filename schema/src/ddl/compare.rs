@@ -217,7 +217,7 @@ fn diff_drop(catalog: &Catalog, drop: &Drop) -> Result<Option<String>, DdlError>
     match check::exists(catalog, drop)? {
         true => Ok(Some(format!("{object} exists in the schema"))),
         false if drop.if_exists => Ok(None),
-        false => Err(DdlError::at(drop.name.at, format!("{object} does not exist"))),
+        false => Err(drop.kind.unknown().at(drop.name.at, format!("{object} does not exist"))),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The DDL syntax tree. Names are not yet resolved, and statements are not yet validated.
 
-use super::{DdlError, Dialect, Position};
+use super::{DdlError, DdlErrorKind, Dialect, Position};
 use crate::{
     catalog::CompareOp,
     expression::Function,
@@ -442,6 +442,15 @@ pub(super) enum DropKind {
 }
 
 impl DropKind {
+    /// Returns the kind of error for dropping such an object if it does not exist.
+    pub(super) fn unknown(self) -> DdlErrorKind {
+        match self {
+            DropKind::Table | DropKind::View | DropKind::Stream => DdlErrorKind::UnknownTable,
+            DropKind::Procedure => DdlErrorKind::UnknownProcedure,
+            _ => DdlErrorKind::UnknownObject,
+        }
+    }
+
     pub(super) fn word(self) -> &'static str {
         match self {
             DropKind::Table => "table",

@@ -2,7 +2,7 @@
 
 use sqlparser::tokenizer::{Token, Word};
 
-use super::{DdlError, DdlWarning, Dialect, Position, statement::Name};
+use super::{DdlError, DdlErrorKind, DdlWarning, Dialect, Position, statement::Name};
 use crate::lexer::{Lexer, Locator};
 
 /// The maximum size of the DDL in one script, in bytes.
@@ -43,7 +43,7 @@ impl<'a> Tokens<'a> {
         let (mut locator, mut tokens) = (Locator::new(text), Vec::new());
         for lexeme in Lexer::new(text) {
             let at = locator.position(lexeme.start);
-            let token = lexeme.decode().map_err(|message| DdlError::at(at, message))?;
+            let token = lexeme.decode().map_err(|message| DdlErrorKind::Syntax.at(at, message))?;
             tokens.push(Spanned { token, at, start: lexeme.start, end: lexeme.end() });
         }
         let at = locator.position(text.len());
@@ -163,7 +163,10 @@ impl<'a> Tokens<'a> {
         let read = self.tokens[mark..self.next].iter().map(|read| &read.token).chain([&Token::EOF]);
         match read.map(spelling).eq(tokenize(&text).iter().map(spelling)) {
             true => Ok(text),
-            false => Err(DdlError::at(self.tokens[mark].at, "unexpected `.` next to a number; remove it")),
+            false => {
+                Err(DdlErrorKind::Syntax
+                    .at(self.tokens[mark].at, "unexpected `.` next to a number; remove it"))
+            }
         }
     }
 
@@ -266,7 +269,7 @@ impl<'a> Tokens<'a> {
             return Err(self.expected(description));
         };
         check_name(value).map_err(|rule| {
-            DdlError::at(at, format!("expected {description}, found {}; {rule}", self.found()))
+            DdlErrorKind::Syntax.at(at, format!("expected {description}, found {}; {rule}", self.found()))
         })?;
         let text = value.clone();
         self.skip();
@@ -328,12 +331,12 @@ impl<'a> Tokens<'a> {
 
     /// Creates an "expected …, found …" error at the next token.
     pub(super) fn expected(&self, description: &str) -> DdlError {
-        DdlError::at(self.at(), format!("expected {description}, found {}", self.found()))
+        DdlErrorKind::Syntax.at(self.at(), format!("expected {description}, found {}", self.found()))
     }
 
     /// Creates a "… is not supported" error at the next token.
     pub(super) fn unsupported(&self, description: &str) -> DdlError {
-        DdlError::at(self.at(), format!("{description} is not supported"))
+        DdlErrorKind::Unsupported.at(self.at(), format!("{description} is not supported"))
     }
 
     /// Formats the next token for use in a message.

@@ -101,12 +101,7 @@ impl Session {
     ) -> Result<Option<Vec<StatementResult>>> {
         self.transaction.check_usable()?;
         match self.run_sql(sql, Arguments { is_read_only: true, ..arguments }).await {
-            // A procedure can raise the same SQLSTATE.
-            Err(error)
-                if error.code == code::READ_ONLY_TRANSACTION && error.message.ends_with(sql::CALL_WRITES) =>
-            {
-                Ok(None)
-            }
+            Err(error) if error.code == code::READ_ONLY_TRANSACTION && !error.is_from_procedure => Ok(None),
             outcome => outcome.map(Some),
         }
     }
@@ -231,9 +226,8 @@ fn to_client_error(failure: &StatementError, sql: &Sql) -> Error {
 
 fn sqlstate(reason: &Reason) -> &str {
     match reason {
-        Reason::Statement(error) => error.sqlstate(),
+        Reason::Statement(error) | Reason::Schema(error) => error.sqlstate(),
         Reason::Denial(_) => code::INSUFFICIENT_PRIVILEGE,
-        Reason::Schema(message) => crate::error::ddl_code(message),
         Reason::Call(CallError::Failed(failure)) => match failure.kind {
             FailureKind::Constraint => code::CONSTRAINT_VIOLATION,
             FailureKind::Aborted | FailureKind::Parameter | FailureKind::Statement => code::DATA_EXCEPTION,

@@ -547,7 +547,7 @@ impl Planner {
         })?;
         tollgate_storage::tier::DiskError::catch(|| change.prepare(partition, view.rows, pause))
             .map_err(|error| CallError::Failed(Failure::new(FailureKind::Unavailable, error.to_string())))?
-            .map_err(SchemaRejection::User)
+            .map_err(SchemaRejection::Change)
     }
 }
 

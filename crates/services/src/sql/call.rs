@@ -33,9 +33,6 @@ use tollgate_sys::{clock, offload};
 /// The limit on the total size of the evaluated arguments, which can be far larger than the statement.
 const ARGUMENT_BYTES_MAX: usize = 16 << 20;
 
-/// The end of the error message for a read-only request that calls a writing procedure.
-pub const CALL_WRITES: &str = "writes, but this request is read-only";
-
 /// The notices that a called procedure has raised. Clones share them.
 pub type Notices = Arc<Mutex<Vec<Diagnostic>>>;
 
@@ -126,7 +123,8 @@ async fn with_plan<T: Send + 'static>(
             caller.check_call(&registry, id)?;
         }
         if is_rejected {
-            return Err(SqlError::coded("25006", format!("{} {CALL_WRITES}", procedure.name)).into());
+            let message = format!("{} writes, but this request is read-only", procedure.name);
+            return Err(SqlError::coded("25006", message).into());
         }
         // Arguments cannot read tables, and the caller may lack permission to learn their names.
         let no_tables = Catalog::default();

@@ -3,10 +3,14 @@
 use std::fmt;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_node::{
-    calls::{CallError, slots::SlotError, volt::SystemError},
+    calls::{CallError, schema_change::SchemaRejection, slots::SlotError, volt::SystemError},
     security::PermissionDenied,
 };
-use tollgate_schema::codec::status::Status;
+use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
+use tollgate_schema::{
+    codec::status::Status,
+    ddl::{DdlError, DdlErrorKind},
+};
 use tollgate_sql::{ErrorKind, SqlError};
 
 /// The failure of a statement. The statement had no effect, unless a call error reports an unknown outcome.
@@ -28,7 +32,7 @@ pub enum Reason {
     Denial(PermissionDenied),
     /// A DDL statement was rejected.
     #[error("{0}")]
-    Schema(String),
+    Schema(SqlError),
     /// The transaction was not admitted or did not commit.
     #[error(transparent)]
     Call(#[from] CallError),
@@ -47,6 +51,28 @@ impl From<SqlError> for Reason {
         } else {
             Reason::Statement(error)
         }
+    }
+}
+
+impl From<DdlError> for Reason {
+    fn from(error: DdlError) -> Reason {
+        Reason::Schema(SqlError::coded(error.kind.sqlstate(), error.to_string()))
+    }
+}
+
+impl From<SchemaRejection> for Reason {
+    fn from(rejection: SchemaRejection) -> Reason {
+        let state = match &rejection {
+            SchemaRejection::Change(SchemaChangeError::Ddl(error)) => error.kind.sqlstate(),
+            SchemaRejection::Change(SchemaChangeError::Registry(RegistryError::Sql(error))) => {
+                error.sqlstate()
+            }
+            SchemaRejection::Call(CallError::Failed(Failure { exception: Some(exception), .. })) => {
+                &exception.error.sqlstate
+            }
+            _ => DdlErrorKind::InvalidDefinition.sqlstate(),
+        };
+        Reason::Schema(SqlError::coded(state, rejection.to_string()))
     }
 }
 

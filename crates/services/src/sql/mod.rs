@@ -16,7 +16,7 @@ mod write;
 
 pub use access::readable_views;
 pub use batch::{Batch, BatchEntry, BatchMode, BatchStatement, Trial};
-pub use call::{CALL_WRITES, Notices};
+pub use call::Notices;
 pub use error::{Reason, StatementError};
 pub use tollgate_procedures::plpgsql::Diagnostic;
 pub use watch::Cancellation;
@@ -499,13 +499,10 @@ async fn change_schema(
         .clone()
         .run(move || ddl::difference(&catalog, ddl::Input { text: &ddl_text, dialect }))
         .await?;
-    let Some(difference) = difference.map_err(|error| Reason::Schema(error.to_string()))? else {
+    let Some(difference) = difference? else {
         return Ok(service.schema_changes.confirm().await.map(|()| Vec::new())?);
     };
-    service
-        .change_control
-        .require_upgrade_complete()
-        .map_err(|rejection| Reason::Schema(rejection.to_string()))?;
+    service.change_control.require_upgrade_complete()?;
     let (planned, statements) = (record.clone(), text.to_string());
     let inspect = move |before: &Catalog, after: &Catalog| {
         planned.describe(|| {
@@ -538,10 +535,11 @@ async fn change_schema(
             Ok(warnings)
         }
         // Explain how the definition differs from the existing one, for users who rerun a script.
-        Err(SchemaRejection::Change(SchemaChangeError::Ddl(error))) if error.message.contains(" already") => {
-            Err(Reason::Schema(format!("{error}: {difference}")))
+        Err(SchemaRejection::Change(SchemaChangeError::Ddl(mut error))) if error.kind.is_conflict() => {
+            error.message += &format!(": {difference}");
+            Err(error.into())
         }
         Err(SchemaRejection::Call(error)) if error.is_temporary() => Err(error.into()),
-        Err(error) => Err(Reason::Schema(error.to_string())),
+        Err(error) => Err(error.into()),
     }
 }

@@ -5,7 +5,7 @@
 
 use super::{
     super::{
-        DdlError, Dialect, read, render,
+        DdlError, DdlErrorKind, Dialect, read, render,
         statement::{
             AlterTable, Column, Constraints, CreateTable, Key, KeyKind, Name, Statement, TableChange,
         },
@@ -64,7 +64,7 @@ impl Builder {
                 let subject = dependent.map_or_else(String::new, |dependent| {
                     format!("the change would invalidate {dependent}: ")
                 });
-                return Err(DdlError::at(alter.name.at, subject + &error.message));
+                return Err(error.kind.at(alter.name.at, subject + &error.message));
             }
             if self.stable_ids && matches!(statement, Statement::CreateView(_)) {
                 builder.add_placeholder();
@@ -112,7 +112,7 @@ fn apply(
                     "cannot add NOT NULL column {} without a DEFAULT: existing rows would have no value",
                     column.name.text
                 );
-                return Err(DdlError::at(column.name.at, message));
+                return Err(DdlErrorKind::NotNullViolation.at(column.name.at, message));
             }
             create.columns.insert(insert_at, Column { added, ..column.clone() });
             add_constraints(create, table, constraints)?;
@@ -152,7 +152,8 @@ fn apply(
             let Some(position) = position else {
                 let key_label =
                     name.as_ref().map_or("primary key".to_owned(), |name| format!("key {}", name.text));
-                return Err(DdlError::at(alter.name.at, format!("{} has no {key_label}", table.name)));
+                return Err(DdlErrorKind::UnknownObject
+                    .at(alter.name.at, format!("{} has no {key_label}", table.name)));
             };
             create.keys.remove(position);
         }
@@ -179,7 +180,7 @@ fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), Dd
     if !from.is_same_family(to) || float_to_decimal {
         let message =
             format!("changing {from} to {to} is not supported; add a column and fill it with UPDATE");
-        return Err(DdlError::at(name.at, message));
+        return Err(DdlErrorKind::Unsupported.at(name.at, message));
     }
     (column.column_type, column.refinement) = (to.storage, to.refinement);
     Ok(())

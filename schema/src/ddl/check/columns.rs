@@ -1,7 +1,7 @@
 //! Validates columns, default values and unique keys.
 
 use super::super::{
-    DdlError, Position,
+    DdlError, DdlErrorKind, Position,
     keys::lacks_partition_column,
     statement::{Column, Default, Literal, LiteralKind, Name},
     tokens::NAME_BYTES_MAX,
@@ -12,6 +12,9 @@ use crate::{
     types::Type,
     value::{Decimal, Value, convert, decode_hex, timestamp::ParsedTimestamp},
 };
+
+/// The description of a primary key in messages.
+pub(super) const PRIMARY_KEY_LABEL: &str = "the primary key";
 
 /// The maximum number of columns in a table or view, as in VoltDB.
 pub(super) const COLUMNS_MAX: usize = 1024;
@@ -27,7 +30,8 @@ pub(super) fn columns(table_name: &Name, columns: &[Column]) -> Result<Vec<Colum
     for column in columns {
         let error = |message: String| Err(DdlError::at(column.name.at, message));
         if checked.iter().any(|existing| existing.name == column.name.text) {
-            return error(format!("{} already has a column named {}", table_name.text, column.name.text));
+            let message = format!("{} already has a column named {}", table_name.text, column.name.text);
+            return Err(DdlErrorKind::DuplicateColumn.at(column.name.at, message));
         }
         if checked.len() == COLUMNS_MAX {
             return error(format!("too many columns: more than {COLUMNS_MAX}"));
@@ -62,7 +66,8 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
             return Err(DdlError::at(*at, message));
         }
         Some(Default::Today(at)) if column.refinement != Some(Refinement::Date) => {
-            return Err(DdlError::at(*at, "DEFAULT CURRENT_DATE is not supported here; use a DATE column"));
+            return Err(DdlErrorKind::Unsupported
+                .at(*at, "DEFAULT CURRENT_DATE is not supported here; use a DATE column"));
         }
         Some(Default::Now(_) | Default::Today(_)) => (Value::Null, true),
         Some(default @ (Default::Literal(literal) | Default::PostgreSql(literal, _))) => {
@@ -75,8 +80,7 @@ pub(in super::super) fn checked_column(column: &Column) -> Result<ColumnDef, Ddl
                 Default::PostgreSql(_, cast) => postgres_literal(literal, *cast, declared)?,
                 _ => literal_value(literal)?,
             };
-            let value =
-                declared.assign(&value).map_err(|error| DdlError::at(literal.at, error.to_string()))?;
+            let value = declared.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))?;
             if value == Value::Null && !column.nullable {
                 return Err(DdlError::at(
                     literal.at,
@@ -128,12 +132,12 @@ fn postgres_literal(
         let message = format!("invalid DEFAULT for type {column}; write a constant in its standard format");
         return Err(DdlError::at(literal.at, message));
     };
-    wanted.assign(&value).map_err(|error| DdlError::at(literal.at, error.to_string()))
+    wanted.assign(&value).map_err(|error| DdlError::conversion(literal.at, &error))
 }
 
 /// Converts a literal to a value of type `wanted`.
 pub(super) fn typed_literal(literal: &Literal, wanted: Type) -> Result<Value, DdlError> {
-    convert(&literal_value(literal)?, wanted).map_err(|error| DdlError::at(literal.at, error.to_string()))
+    convert(&literal_value(literal)?, wanted).map_err(|error| DdlError::conversion(literal.at, &error))
 }
 
 /// Converts a literal to a value, inferring the type from its syntax.
@@ -169,7 +173,7 @@ pub(super) fn check_unique(
     let message = format!("{key_label} of {} must contain its partitioning column {column}", table.name);
     Err(DdlError::at(
         at,
-        if key_label.starts_with("the primary") { message } else { message + ", or be ASSUMEUNIQUE" },
+        if key_label == PRIMARY_KEY_LABEL { message } else { message + ", or be ASSUMEUNIQUE" },
     ))
 }
 

@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError, Position,
+        DdlError, DdlErrorKind, Position,
         statement::{Check, ObjectKind, Precondition},
     },
     table::index_names,
@@ -53,7 +53,7 @@ pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<(), D
 }
 
 pub(super) fn duplicate(table: &TableDef, name: &str, at: Position) -> DdlError {
-    DdlError::at(at, format!("constraint {name} of {} already exists", table.name))
+    DdlErrorKind::DuplicateObject.at(at, format!("constraint {name} of {} already exists", table.name))
 }
 
 /// Rejects JSON columns in a key or an index, because equal values can have different text.
@@ -61,7 +61,7 @@ pub(super) fn check_key_types(table: &TableDef, columns: &[usize], at: Position)
     let json = columns.iter().map(|column| &table.columns[*column]).find(|it| it.declared_type().is_json());
     json.map_or(Ok(()), |column| {
         let problem = format!("a key or index on the JSON column {} is not supported", column.name);
-        Err(DdlError::at(at, problem + "; store the field in a column of its own"))
+        Err(DdlErrorKind::Unsupported.at(at, problem + "; store the field in a column of its own"))
     })
 }
 

@@ -3,7 +3,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{Drop, DropKind},
     },
     Builder,
@@ -19,7 +19,7 @@ impl Builder {
         if !exists(&self.catalog, drop)? {
             let types = drop.signature.as_ref().map_or("", |signature| &signature.parameter_list);
             let message = format!("{} {}{types} does not exist", drop.kind.word(), drop.name.text);
-            return if drop.if_exists { Ok(()) } else { Err(DdlError::at(drop.name.at, message)) };
+            return if drop.if_exists { Ok(()) } else { Err(drop.kind.unknown().at(drop.name.at, message)) };
         }
         let is_name = |name: &str| name.eq_ignore_ascii_case(&drop.name.text);
         match drop.kind {
@@ -92,7 +92,7 @@ impl Builder {
                 drop.kind.word(),
                 drop.name.text
             );
-            return Err(DdlError::at(drop.name.at, message));
+            return Err(DdlErrorKind::Redefinition.at(drop.name.at, message));
         }
         Ok(())
     }
@@ -181,7 +181,7 @@ impl Builder {
 }
 
 fn dependency_error(dependent: &str, drop: &Drop) -> DdlError {
-    DdlError::at(
+    DdlErrorKind::DependentObjects.at(
         drop.name.at,
         format!("{dependent} depends on {}; drop the dependent object first, or use CASCADE", drop.name.text),
     )

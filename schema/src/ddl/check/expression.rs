@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Position,
+        DdlError, DdlErrorKind, Position,
         statement::{ColumnRef, Expr, ExprKind, Literal},
     },
     columns, find_column,
@@ -42,7 +42,9 @@ pub(super) struct Typed {
 impl Source<'_> {
     pub(super) fn column(&self, reference: &ColumnRef) -> Result<usize, DdlError> {
         if let Some(table) = reference.table.as_ref().filter(|table| table.text != self.name) {
-            return Err(DdlError::at(table.at, format!("expected {}, found {}", self.name, table.text)));
+            return Err(
+                DdlErrorKind::Syntax.at(table.at, format!("expected {}, found {}", self.name, table.text))
+            );
         }
         find_column(self.table, &reference.column)
     }
@@ -102,7 +104,7 @@ impl Source<'_> {
             | ExprKind::IsNull(_)
             | ExprKind::Not(_)
             | ExprKind::And(_)
-            | ExprKind::Or(_) => Err(DdlError::at(expr.at, "expected a value, found a condition")),
+            | ExprKind::Or(_) => Err(DdlErrorKind::Syntax.at(expr.at, "expected a value, found a condition")),
         }
     }
 
@@ -123,7 +125,7 @@ impl Source<'_> {
                 Typed { expression: left, value_type: Some(Type::Boolean), .. } => {
                     Condition::Compare { op: CompareOp::Equal, left, right: literal(true) }
                 }
-                _ => return Err(DdlError::at(expr.at, "expected a condition, found a value")),
+                _ => return Err(DdlErrorKind::Syntax.at(expr.at, "expected a condition, found a value")),
             },
         })
     }
@@ -135,9 +137,8 @@ impl Source<'_> {
     pub(super) fn operand(&self, expr: &Expr, (wanted, fits): ExpectedType) -> Result<Typed, DdlError> {
         let typed = self.value(expr)?;
         match typed.value_type {
-            Some(found) if !fits(found) => {
-                Err(DdlError::at(expr.at, format!("expected {wanted}, found {}", describe(expr, found))))
-            }
+            Some(found) if !fits(found) => Err(DdlErrorKind::Syntax
+                .at(expr.at, format!("expected {wanted}, found {}", describe(expr, found)))),
             _ => Ok(typed),
         }
     }
@@ -306,7 +307,7 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
     for value in values {
         if let Expression::Literal(literal @ Value::Varchar(_)) = &value.expression {
             let parsed = convert(literal, wanted);
-            let parsed = parsed.map_err(|error| DdlError::at(value.at, error.to_string()))?;
+            let parsed = parsed.map_err(|error| DdlError::conversion(value.at, &error))?;
             (value.expression, value.value_type) = (Expression::Literal(parsed), Some(wanted));
         }
     }

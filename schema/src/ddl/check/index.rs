@@ -5,7 +5,7 @@
 
 use super::{
     super::{
-        DdlError, Dialect,
+        DdlError, DdlErrorKind, Dialect,
         statement::{CreateIndex, IndexExpressions, KeyKind},
     },
     Builder, columns, constraints,
@@ -81,7 +81,7 @@ impl Builder {
         };
         if self.dialect == Dialect::PostgreSql && !unique.iter().all(is_portable) {
             let message = "this expression is not supported in a unique index; store its value in a column";
-            return Err(DdlError::at(create.name.at, message));
+            return Err(DdlErrorKind::Unsupported.at(create.name.at, message));
         }
         Ok((index, Some(ExpressionIndex { name: name.clone(), text: expressions.text.clone(), unique })))
     }

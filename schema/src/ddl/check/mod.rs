@@ -20,7 +20,7 @@ pub(super) use drop::exists;
 pub(super) use query_view::AnyView;
 
 use super::{
-    DdlError, DdlWarning, Dialect, Position,
+    DdlError, DdlErrorKind, DdlWarning, Dialect, Position,
     statement::{Name, Statement},
 };
 use crate::catalog::{Catalog, TableDef, TableId, TableKind};
@@ -145,9 +145,11 @@ impl Builder {
     }
 
     fn check_new_table(&self, name: &Name) -> Result<(), DdlError> {
-        let stored = self.catalog.find(&name.text).map(|existing| self.catalog.table(existing).kind_word());
+        let existing = self.catalog.find(&name.text);
+        let stored = existing.map(|id| self.catalog.table(id).kind_word());
         if let Some(kind) = stored.or(self.catalog.query_view(&name.text).map(|_| "view")) {
-            return Err(DdlError::at(name.at, format!("{kind} {} already exists", name.text)));
+            return Err(DdlErrorKind::DuplicateRelation(existing)
+                .at(name.at, format!("{kind} {} already exists", name.text)));
         }
         if self.catalog.tables.len() + self.catalog.query_views.len() >= TABLES_MAX {
             return Err(DdlError::at(
@@ -166,7 +168,8 @@ impl Builder {
 
     /// Looks up a table, stream or view. `kind` describes the expected object in the error message.
     pub(super) fn find(&self, name: &Name, kind: &str) -> Result<TableId, DdlError> {
-        let unknown = || DdlError::at(name.at, format!("{kind} {} does not exist", name.text));
+        let unknown =
+            || DdlErrorKind::UnknownTable.at(name.at, format!("{kind} {} does not exist", name.text));
         self.catalog.find(&name.text).ok_or_else(unknown)
     }
 
@@ -175,7 +178,7 @@ impl Builder {
         let id = self.find(name, kind)?;
         if usize::from(id) < self.base.tables {
             let message = format!("cannot modify {}: it is already defined by an earlier schema", name.text);
-            return Err(DdlError::at(name.at, message));
+            return Err(DdlErrorKind::Redefinition.at(name.at, message));
         }
         Ok(id)
     }
@@ -183,7 +186,8 @@ impl Builder {
 
 /// Resolves a column name to its index.
 pub(super) fn find_column(table: &TableDef, name: &Name) -> Result<usize, DdlError> {
-    let unknown = || DdlError::at(name.at, format!("{} has no column {}", table.name, name.text));
+    let unknown =
+        || DdlErrorKind::UnknownColumn.at(name.at, format!("{} has no column {}", table.name, name.text));
     table.column(&name.text).ok_or_else(unknown)
 }
 

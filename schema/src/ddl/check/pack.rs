@@ -1,7 +1,7 @@
 //! Validates `CREATE PACK`. The rule compiler validates the contents of the files.
 
 use super::{
-    super::{DdlError, statement::CreatePack},
+    super::{DdlError, DdlErrorKind, statement::CreatePack},
     Builder,
 };
 use crate::catalog::PackDef;
@@ -22,7 +22,9 @@ impl Builder {
     pub(super) fn create_pack(&mut self, create: &CreatePack) -> Result<(), DdlError> {
         let name = &create.name;
         if self.catalog.packs.iter().any(|existing| existing.name.eq_ignore_ascii_case(&name.text)) {
-            return Err(DdlError::at(name.at, format!("pack {} already exists", name.text)));
+            return Err(
+                DdlErrorKind::DuplicateObject.at(name.at, format!("pack {} already exists", name.text))
+            );
         }
         let pack = self.pack(create)?;
         self.catalog.packs.push(pack);

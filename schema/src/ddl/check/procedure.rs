@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{CreateProcedure, Drop, Name, PartitionOn},
     },
     Builder, find_column,
@@ -27,7 +27,7 @@ impl Builder {
         let Name { text: name, at } = &create.name;
         let existing = self.catalog.procedures.iter().position(|other| other.name.eq_ignore_ascii_case(name));
         if existing.is_some_and(|position| !create.replaces || position < self.base.procedures) {
-            return Err(DdlError::at(*at, format!("procedure {name} already exists")));
+            return Err(DdlErrorKind::DuplicateProcedure.at(*at, format!("procedure {name} already exists")));
         }
         let procedure = self.procedure(create)?;
         match existing.map(|position| &mut self.catalog.procedures[position]) {
@@ -55,7 +55,10 @@ impl Builder {
         let mut modifiable = self.catalog.procedures.iter_mut().skip(self.base.procedures);
         let error = |message: String| Err(DdlError::at(name.at, message));
         match modifiable.find(|existing| existing.name.eq_ignore_ascii_case(&name.text)) {
-            None => return error(format!("procedure {} does not exist", name.text)),
+            None => {
+                let message = format!("procedure {} does not exist", name.text);
+                return Err(DdlErrorKind::UnknownProcedure.at(name.at, message));
+            }
             Some(existing) if existing.directed => {
                 return error(format!("cannot partition DIRECTED procedure {}", name.text));
             }

@@ -6,7 +6,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError, DdlWarning, Dialect,
+        DdlError, DdlErrorKind, DdlWarning, Dialect,
         render::table_text,
         statement::{CreateQueryView, CreateView, Name, Statement},
         tokens::{is_word, tokenize},
@@ -69,7 +69,8 @@ impl Builder {
         let columns: Vec<String> = create.column_names.iter().map(|name| name.text.clone()).collect();
         let mut seen = FxHashSet::default();
         if let Some(name) = columns.iter().find(|name| !seen.insert(name.as_str())) {
-            return error(format!("the view already has a column named {name}"));
+            let message = format!("the view already has a column named {name}");
+            return Err(DdlErrorKind::DuplicateColumn.at(create.name.at, message));
         }
         Ok(QueryView {
             name: create.name.text.clone(),

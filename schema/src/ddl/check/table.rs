@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Dialect, Position,
+        DdlError, DdlErrorKind, Dialect, Position,
         statement::{Column, CreateTable, Key, KeyKind, Name, TtlClause},
     },
     Builder, columns, constraints, find_column, find_columns,
@@ -72,7 +72,9 @@ impl Builder {
             None => constraints::generated_name(table, &columns, "KEY"),
         };
         if is_primary && table.primary_key.is_some() {
-            return Err(DdlError::at(key.at, format!("{} already has a primary key", table.name)));
+            return Err(
+                DdlErrorKind::Redefinition.at(key.at, format!("{} already has a primary key", table.name))
+            );
         }
         self.reject_duplicate_index(Some(table), &name, key.at)?;
         if !is_primary {
@@ -95,11 +97,13 @@ impl Builder {
             return Err(DdlError::at(name.at, message));
         }
         if table.partition_column.is_some() {
-            return Err(DdlError::at(name.at, format!("{} is already partitioned", name.text)));
+            return Err(
+                DdlErrorKind::Redefinition.at(name.at, format!("{} is already partitioned", name.text))
+            );
         }
         table.partition_column = Some(partition_column(&table, column)?);
         if let Some(key) = &table.primary_key {
-            columns::check_unique(&table, "the primary key", &key.columns, column.at)?;
+            columns::check_unique(&table, columns::PRIMARY_KEY_LABEL, &key.columns, column.at)?;
         }
         for key in table.uniques.iter().filter(|key| !self.assumed_unique.contains(&key.name)) {
             columns::check_unique(&table, &columns::describe_key(key), &key.columns, column.at)?;
@@ -131,7 +135,11 @@ impl Builder {
             let keys = table.primary_key.iter().chain(&table.uniques).map(|key| &key.name);
             keys.chain(index_names(table)).any(|existing| existing == name)
         });
-        if existing { Err(DdlError::at(at, format!("index or key {name} already exists"))) } else { Ok(()) }
+        if existing {
+            Err(DdlErrorKind::DuplicateRelation(None).at(at, format!("index or key {name} already exists")))
+        } else {
+            Ok(())
+        }
     }
 }
 

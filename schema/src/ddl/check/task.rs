@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{AlterTask, CreateRole, CreateTask},
     },
     Builder, columns,
@@ -25,7 +25,8 @@ impl Builder {
 
     pub(super) fn create_task(&mut self, create: &CreateTask) -> Result<(), DdlError> {
         if self.catalog.tasks.iter().any(|existing| existing.name == create.name.text) {
-            return Err(DdlError::at(create.name.at, format!("task {} already exists", create.name.text)));
+            return Err(DdlErrorKind::DuplicateObject
+                .at(create.name.at, format!("task {} already exists", create.name.text)));
         }
         let task = self.task(create)?;
         self.catalog.tasks.push(task);
@@ -35,7 +36,8 @@ impl Builder {
     pub(super) fn alter_task(&mut self, alter: &AlterTask) -> Result<(), DdlError> {
         let mut modifiable = self.catalog.tasks.iter_mut().skip(self.base.tasks);
         let Some(task) = modifiable.find(|existing| existing.name == alter.name.text) else {
-            return Err(DdlError::at(alter.name.at, format!("task {} does not exist", alter.name.text)));
+            return Err(DdlErrorKind::UnknownObject
+                .at(alter.name.at, format!("task {} does not exist", alter.name.text)));
         };
         task.is_enabled = alter.is_enabled.unwrap_or(task.is_enabled);
         task.on_error = alter.on_error.unwrap_or(task.on_error);
@@ -60,7 +62,8 @@ impl Builder {
     pub(super) fn create_role(&mut self, create: &CreateRole) -> Result<(), DdlError> {
         let role = self.role(create);
         if self.catalog.roles.iter().any(|existing| existing.name == role.name) {
-            return Err(DdlError::at(create.name.at, format!("role {} already exists", role.name)));
+            return Err(DdlErrorKind::DuplicateObject
+                .at(create.name.at, format!("role {} already exists", role.name)));
         }
         self.catalog.roles.push(role);
         Ok(())

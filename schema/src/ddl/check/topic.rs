@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Position,
+        DdlError, DdlErrorKind, Position,
         keys::is_key_property,
         statement::{CreateTopic, Name},
     },
@@ -25,7 +25,7 @@ impl Builder {
 
     pub(super) fn add_topic(&mut self, topic: TopicDef, at: Position) -> Result<(), DdlError> {
         if self.catalog.topic(&topic.name).is_some() {
-            return Err(DdlError::at(at, format!("topic {} already exists", topic.name)));
+            return Err(DdlErrorKind::DuplicateObject.at(at, format!("topic {} already exists", topic.name)));
         }
         self.catalog.topics.push(topic);
         Ok(())
@@ -73,7 +73,7 @@ impl Builder {
         if !DEFAULT_PROCEDURES.iter().any(|known| known.eq_ignore_ascii_case(verb)) {
             let message =
                 format!("expected {table}.insert, upsert, update or delete, found `{}`", procedure.text);
-            return Err(DdlError::at(procedure.at, message));
+            return Err(DdlErrorKind::Syntax.at(procedure.at, message));
         }
         self.find(&Name { text: table.to_ascii_uppercase(), at: procedure.at }, "table").map(drop)
     }
@@ -85,10 +85,8 @@ impl Builder {
             return Err(DdlError::at(create.name.at, format!("{} is not a stream", table.name)));
         };
         if let Some(known) = published {
-            return Err(DdlError::at(
-                create.name.at,
-                format!("{} is already published as topic {known}", table.name),
-            ));
+            return Err(DdlErrorKind::Redefinition
+                .at(create.name.at, format!("{} is already published as topic {known}", table.name)));
         }
         let key = find_columns(table, &key_columns(create))?;
         let topic = Some(create.name.text.clone());

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, Dialect, Position, read,
+        DdlError, DdlErrorKind, Dialect, Position, read,
         render::table_text,
         statement::{AggregateFunction, ColumnRef, CreateView, Expr, ExprKind, Literal, Name, Statement},
     },
@@ -34,14 +34,12 @@ impl Builder {
         let is_view =
             self.catalog.find(&create.source.text).is_some_and(|id| self.catalog.table(id).is_view());
         if is_view || self.catalog.query_view(&create.source.text).is_some() {
-            return Ok(Err(DdlError::at(
-                create.source.at,
-                "a materialized view over another view is not supported",
-            )));
+            return Ok(Err(DdlErrorKind::Unsupported
+                .at(create.source.at, "a materialized view over another view is not supported")));
         }
         if let Some(inner) = create.items.iter().find_map(|item| item.expr.kind.inner_aggregate()) {
             let message = "an aggregate inside an expression is not supported in a materialized view";
-            return Ok(Err(DdlError::at(inner.at, message)));
+            return Ok(Err(DdlErrorKind::Unsupported.at(inner.at, message)));
         }
         let source_id = self.find(&create.source, "table or stream")?;
         let source = self.catalog.table(source_id);
@@ -285,7 +283,7 @@ impl<'a> Scope<'a> {
         }
         let message = "these expressions are not supported in a materialized view with PostgreSQL conventions; \
              use `tollgate sql --voltdb` to create it with VoltDB's";
-        Err(DdlError::at(create.name.at, message))
+        Err(DdlErrorKind::Unsupported.at(create.name.at, message))
     }
 
     fn columns(&self) -> Result<Vec<ColumnDef>, DdlError> {
@@ -323,10 +321,8 @@ impl<'a> Scope<'a> {
                 (None, None, _) => format!("C{}", position + 1),
             };
             if columns.iter().any(|existing| existing.name == name) {
-                return Err(DdlError::at(
-                    item.expr.at,
-                    format!("the view already has a column named {name}"),
-                ));
+                return Err(DdlErrorKind::DuplicateColumn
+                    .at(item.expr.at, format!("the view already has a column named {name}")));
             }
             columns.push(ColumnDef {
                 name,

@@ -3,7 +3,7 @@
 use sqlparser::tokenizer::Token;
 
 use super::super::{
-    DdlError,
+    DdlError, DdlErrorKind,
     statement::{Check, Column, Constraints, Default, Key, KeyKind, Literal, LiteralKind, Name},
     tokens::Tokens,
 };
@@ -210,7 +210,8 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 }
 
 fn unsupported_type(tokens: &Tokens<'_>, alternative: &str) -> DdlError {
-    DdlError::at(tokens.at(), format!("the type {} is not supported; use {alternative}", tokens.found()))
+    DdlErrorKind::Unsupported
+        .at(tokens.at(), format!("the type {} is not supported; use {alternative}", tokens.found()))
 }
 
 /// Skips the optional precision of a FLOAT or TIMESTAMP. Values always have the maximum precision.

@@ -20,7 +20,7 @@ mod unsupported;
 mod view;
 
 use super::{
-    DdlError, DdlWarning, Dialect, Input,
+    DdlError, DdlErrorKind, DdlWarning, Dialect, Input,
     statement::{Drop, DropKind, KeyKind, Statement},
     tokens::{Tokens, check_length},
 };
@@ -52,7 +52,7 @@ pub(super) fn script<'a>(
     warnings.sort_by_key(|warning| warning.at);
     if let Some(DdlWarning { at, message }) = warnings.first().filter(|_| dialect == Dialect::PostgreSql) {
         let message = format!("this clause is not supported; remove it (with VoltDB conventions, {message})");
-        return Err(DdlError::at(*at, message));
+        return Err(DdlErrorKind::Unsupported.at(*at, message));
     }
     Ok((statements, warnings))
 }
@@ -173,7 +173,7 @@ fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
         }
         _ => return Ok(()),
     };
-    Err(DdlError::at(tokens.at(), advice))
+    Err(DdlErrorKind::Unsupported.at(tokens.at(), advice))
 }
 
 /// Parses `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.

@@ -1,7 +1,7 @@
 //! Parses the parameter list and the quoted body of a PL/pgSQL procedure.
 
 use super::super::{
-    DdlError, Position,
+    DdlError, DdlErrorKind, Position,
     tokens::{Tokens, is_word},
 };
 use crate::plpgsql::{Fragment, Origin, ParameterDecl, ParameterMode, Plpgsql};
@@ -45,7 +45,7 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
 
 fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, DdlError> {
     if tokens.peek_word("VARIADIC") {
-        return Err(DdlError::at(tokens.at(), "VARIADIC is not supported; pass an array"));
+        return Err(DdlErrorKind::Unsupported.at(tokens.at(), "VARIADIC is not supported; pass an array"));
     }
     let (leading_mode, second) = (mode(tokens), tokens.peek_second());
     let is_named = matches!(second, Token::Word(_))
@@ -116,5 +116,5 @@ pub(super) fn language(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
         return Ok(());
     }
     let message = format!("language {} is not supported; use LANGUAGE plpgsql", tokens.found());
-    Err(DdlError::at(tokens.at(), message))
+    Err(DdlErrorKind::Unsupported.at(tokens.at(), message))
 }

@@ -5,7 +5,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{
             AlterTable, Drop, DropKind, KeyKind, Name, ObjectKind, Precondition, Statement, TableChange,
         },
@@ -28,7 +28,8 @@ const UNSUPPORTED: [(&[&str], &str); 5] = [
 pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement>>, DdlError> {
     for (words, remedy) in UNSUPPORTED {
         if let Some(word) = words.iter().find(|word| tokens.peek_words("CREATE", word)) {
-            return Err(DdlError::at(tokens.at(), format!("CREATE {word} is not supported; {remedy}")));
+            return Err(DdlErrorKind::Unsupported
+                .at(tokens.at(), format!("CREATE {word} is not supported; {remedy}")));
         }
     }
     for kind in [DropKind::Table, DropKind::View, DropKind::Index] {
@@ -124,7 +125,7 @@ fn action(
     }
     if tokens.peek_word("RENAME") {
         let message = "RENAME is not supported; create the new table or column and copy the values";
-        return Err(DdlError::at(tokens.at(), message));
+        return Err(DdlErrorKind::Unsupported.at(tokens.at(), message));
     }
     let Some(verb) = ["ADD", "DROP", "ALTER"].into_iter().find(|verb| tokens.accept_word(verb)) else {
         return Ok(None);

@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{Default, Literal, LiteralKind},
         tokens::Tokens,
     },
@@ -30,10 +30,8 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
         }
     };
     if *tokens.peek() == Token::LBracket || tokens.peek_word("ARRAY") {
-        return Err(DdlError::at(
-            tokens.at(),
-            "an array column is not supported; use JSONB or another table",
-        ));
+        return Err(DdlErrorKind::Unsupported
+            .at(tokens.at(), "an array column is not supported; use JSONB or another table"));
     }
     Ok(declared)
 }
@@ -46,7 +44,8 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
         name = "VARCHAR".to_owned();
     }
     let unsupported = |name: &str, alternative: &str| {
-        Err(DdlError::at(at, format!("the column type {name} is not supported; use {alternative}")))
+        Err(DdlErrorKind::Unsupported
+            .at(at, format!("the column type {name} is not supported; use {alternative}")))
     };
     let has_modifier = *tokens.peek() == Token::LParen;
     let refinement = match name.as_str() {
@@ -86,7 +85,8 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
 fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u64, DdlError> {
     let at = tokens.at();
     tokens.number(noun).ok().filter(|number| (min..=max).contains(number)).ok_or_else(|| {
-        DdlError::at(at, format!("this {noun} is not supported; use a {noun} from {min} to {max}"))
+        DdlErrorKind::Unsupported
+            .at(at, format!("this {noun} is not supported; use a {noun} from {min} to {max}"))
     })
 }
 
@@ -114,7 +114,8 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
         matches!(token, Token::Word(_) | Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
     };
     default_term(tokens).ok().filter(|_| is_end(tokens.peek())).ok_or_else(|| {
-        DdlError::at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")
+        DdlErrorKind::Unsupported
+            .at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")
     })
 }
 

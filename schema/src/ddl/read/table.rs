@@ -4,7 +4,7 @@ use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
-        DdlError,
+        DdlError, DdlErrorKind,
         statement::{Column, Constraints, CreateTable, Key, Name, Statement, TtlClause},
         tokens::Tokens,
     },
@@ -16,7 +16,8 @@ use crate::catalog::Ttl;
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let (name, spelling) = tokens.spelled_name("a table name")?;
     if *tokens.peek() == Token::Period && tokens.is_postgresql() {
-        return Err(DdlError::at(name.at, format!("schema {} is not supported; use public", name.text)));
+        return Err(DdlErrorKind::Unsupported
+            .at(name.at, format!("schema {} is not supported; use public", name.text)));
     }
     let mut migrates = destination(tokens, &name)?;
     let (columns, Constraints { keys, checks }) = column_list(tokens)?;
@@ -102,7 +103,7 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
     }
     if tokens.peek_word("CHECK") && tokens.is_postgresql() {
         let message = "this form of CHECK is not supported; write CHECK (condition), without options";
-        return Err(DdlError::at(at, message));
+        return Err(DdlErrorKind::Unsupported.at(at, message));
     }
     if ["FOREIGN", "CHECK", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
         columns::skip_constraint(tokens, &[]);

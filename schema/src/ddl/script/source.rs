@@ -98,7 +98,7 @@ impl Source {
         let existing = catalog.procedures.len();
         let warnings = super::super::extend(catalog, &self.text).map_err(|error| {
             let (file, at) = self.locate(Position { line: error.line, column: error.column });
-            (file, DdlError::at(at, error.message))
+            (file, error.kind.at(at, error.message))
         })?;
         for procedure in catalog.procedures.iter_mut().skip(existing).filter_map(|it| it.plpgsql.as_mut()) {
             let (file, at) = self.locate(procedure.body.at);
