@@ -2,12 +2,19 @@
 
 use std::fmt;
 
-/// The end of the message for a name whose own definition was rejected.
-pub const INVALID_DEFINITION: &str = "` has an error";
+/// The category of an [`ExpressionError`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExpressionErrorKind {
+    UnknownName,
+    /// The expression uses a name whose own definition was rejected.
+    InvalidDefinition,
+    Other,
+}
 
 /// A syntax, name or type error in an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpressionError {
+    pub kind: ExpressionErrorKind,
     /// The byte offset in the source. For an unexpected end of input, this is the source length.
     pub at: usize,
     /// The description of the problem, with a suggested fix where possible.
@@ -16,7 +23,11 @@ pub struct ExpressionError {
 
 impl ExpressionError {
     pub fn new(at: usize, message: impl Into<String>) -> ExpressionError {
-        ExpressionError { at, message: message.into() }
+        ExpressionError { kind: ExpressionErrorKind::Other, at, message: message.into() }
+    }
+
+    pub(crate) fn with_kind(self, kind: ExpressionErrorKind) -> ExpressionError {
+        ExpressionError { kind, ..self }
     }
 }
 

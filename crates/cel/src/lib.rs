@@ -63,7 +63,7 @@ pub use calendar::Zone;
 pub use compiler::{Compiler, ExpressionId};
 pub use completion::function_examples;
 pub use durations::parse as span_us;
-pub use error::{ExpressionError, INVALID_DEFINITION};
+pub use error::{ExpressionError, ExpressionErrorKind};
 pub use formula::{Formula, NoData};
 pub use inputs::RuleInputs;
 pub use names::{Entity, EventHistory, LedgerName, Names, Variable, find_file};

@@ -208,7 +208,8 @@ fn declare(
 /// Appends the indexes that the compiler requires to `schema.sql`, and returns their statements.
 pub fn add_missing_indexes(files: &mut Files, findings: &[Diagnostic]) -> Vec<String> {
     let Some(schema) = files.get_mut(SCHEMA_FILE) else { return Vec::new() };
-    let statements = BTreeSet::from_iter(findings.iter().filter_map(Diagnostic::missing_index));
+    let statements =
+        BTreeSet::from_iter(findings.iter().filter_map(|finding| finding.missing_index.as_deref()));
     for statement in &statements {
         let separator = if schema.ends_with('\n') { "" } else { "\n" };
         *schema += &with_line_endings(schema, &format!("{separator}{statement};\n"));

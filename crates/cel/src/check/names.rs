@@ -2,6 +2,7 @@
 
 use super::{Checked, Checker, Resolved};
 use crate::{
+    ExpressionErrorKind,
     code::{ColumnLocation, Node, NodeId, reachable},
     scalar::{Kind, Scalar},
     syntax::{Name, Span, Syntax, SyntaxKind},
@@ -79,8 +80,10 @@ impl Checker<'_> {
     /// Returns the error for a name whose definition was rejected.
     pub(super) fn invalid_name_error(&self, name: &str, span: Span) -> Option<super::ExpressionError> {
         let is_invalid = self.failed_names.iter().any(|faulty| faulty == name);
-        is_invalid
-            .then(|| self.error(span, format!("the definition of `{name}{}", crate::INVALID_DEFINITION)))
+        is_invalid.then(|| {
+            self.error(span, format!("the definition of `{name}` has an error"))
+                .with_kind(ExpressionErrorKind::InvalidDefinition)
+        })
     }
 
     /// Checks a numeric expression in which `parameter` is an integer that follows the event's fields. Also
@@ -116,7 +119,9 @@ impl Checker<'_> {
             self.history_table(*entity, *history).column(name).is_some()
         };
         if let Some((row, _)) = self.bound.iter().rfind(has_column) {
-            return self.error(span, format!("unknown name `{name}`; did you mean {row}.{name}?"));
+            return self
+                .error(span, format!("unknown name `{name}`; did you mean {row}.{name}?"))
+                .with_kind(ExpressionErrorKind::UnknownName);
         }
         let bound = self.bound.iter().rev().map(|(name, _)| name.as_str());
         let definitions = self.definitions.iter().map(|definition| definition.name.as_str());
@@ -124,6 +129,7 @@ impl Checker<'_> {
         let entities = self.names.entities.iter().map(|entity| entity.name.as_str());
         let known = bound.chain(definitions).chain(variables).chain(entities).chain(["now", "lists", "math"]);
         self.error(span, format!("unknown name `{name}`{}", did_you_mean(name, known)))
+            .with_kind(ExpressionErrorKind::UnknownName)
     }
 
     pub(super) fn member(&mut self, receiver: &Syntax<'_>, name: Name<'_>, span: Span) -> Checked<Resolved> {

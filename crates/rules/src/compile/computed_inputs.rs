@@ -118,7 +118,7 @@ impl PolicyCompiler<'_> {
                     let fingerprint = FxBuildHasher.hash_one((text, named));
                     assignments.push(Assignment { slot, formula, fingerprint, is_redundant: false });
                 }
-                Err(error) => self.diagnostics.error_in_text(input.span(), error.at, error.message),
+                Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
         }
         (assignments.len() == definition.inputs.0.len()).then_some(assignments)

@@ -244,13 +244,10 @@ impl<'a> PolicyCompiler<'a> {
                     let lower = str::to_ascii_lowercase;
                     let (name, column) = (lower(&table.name), lower(&column));
                     let time = lower(&table.columns[history.time].name);
-                    self.diagnostics.error(
+                    self.diagnostics.missing_index(
                         at,
-                        format!(
-                            "{}.{} would require a full scan of {name}; add CREATE INDEX {name}_of_{} ON \
-                             {name} ({column}, {time})",
-                            entity.name, history.name, entity.name
-                        ),
+                        &format!("{}.{} would require a full scan of {name}", entity.name, history.name),
+                        format!("CREATE INDEX {name}_of_{} ON {name} ({column}, {time})", entity.name),
                     );
                 }
                 let path = path.unwrap_or(HistoryPath { table: history.table, ..HistoryPath::default() });

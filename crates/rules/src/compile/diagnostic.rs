@@ -1,6 +1,7 @@
 //! Errors and warnings about the files of a pack.
 
 use std::{fmt, ops::Range};
+use tollgate_cel::{ExpressionError, ExpressionErrorKind};
 
 /// The limit on recorded diagnostics, because locating each one scans its file. Beyond it, only the first of
 /// each severity is recorded.
@@ -25,19 +26,33 @@ pub struct Diagnostic {
     #[serde(skip)]
     pub is_mistake: bool,
     pub message: String,
+    /// Whether the error only refers to a definition that has an error of its own.
+    #[serde(skip)]
+    pub is_consequence: bool,
+    /// The `CREATE INDEX` statement that resolves this error, if it reports a missing index.
+    #[serde(skip)]
+    pub missing_index: Option<String>,
 }
 
 impl Diagnostic {
-    /// Returns the `CREATE INDEX` statement that resolves this error, if it reports a missing index.
-    pub fn missing_index(&self) -> Option<&str> {
-        let (_, rest) = self.message.split_once(" would require a full scan of ")?;
-        Some(rest.split_once("; add ")?.1)
-    }
-
     /// Creates an error at a one-based line and column.
     pub fn error_at(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
         let (line, column) = (line as usize, column as usize);
-        Diagnostic { file: file.to_string(), line, column, is_error: true, is_mistake: false, message }
+        Diagnostic {
+            file: file.to_string(),
+            line,
+            column,
+            is_error: true,
+            is_mistake: false,
+            message,
+            is_consequence: false,
+            missing_index: None,
+        }
+    }
+
+    /// Returns the fields that distinguish one diagnostic from another.
+    fn identity(&self) -> (&str, usize, usize, bool, bool, &str) {
+        (&self.file, self.line, self.column, self.is_error, self.is_mistake, &self.message)
     }
 }
 
@@ -68,16 +83,16 @@ impl<'a> Diagnostics<'a> {
 
     /// Reports an error at byte offset `at`.
     pub(crate) fn error(&mut self, at: usize, message: impl Into<String>) {
-        self.found.extend(self.locate(at, (true, false), message.into()));
+        self.report(at, (true, false), message.into());
     }
 
     pub(crate) fn warning(&mut self, at: usize, message: impl Into<String>) {
-        self.found.extend(self.locate(at, (false, false), message.into()));
+        self.report(at, (false, false), message.into());
     }
 
     /// Reports a mistake. See [`Diagnostic::is_mistake`].
     pub(crate) fn mistake(&mut self, at: usize, message: impl Into<String>) {
-        self.found.extend(self.locate(at, (false, true), message.into()));
+        self.report(at, (false, true), message.into());
     }
 
     /// Returns the byte offset of the first occurrence of `needle` in the file.
@@ -85,8 +100,22 @@ impl<'a> Diagnostics<'a> {
         self.text.find(needle)
     }
 
-    /// Reports an error at byte offset `within` of the quoted TOML string that spans `text`.
-    pub(crate) fn error_in_text(&mut self, text: Range<usize>, within: usize, message: impl Into<String>) {
+    /// Reports an error at byte offset `at` that the `CREATE INDEX` `statement` resolves.
+    pub(crate) fn missing_index(&mut self, at: usize, problem: &str, statement: String) {
+        if let Some(diagnostic) = self.report(at, (true, false), format!("{problem}; add {statement}")) {
+            diagnostic.missing_index = Some(statement);
+        }
+    }
+
+    /// Reports an error in an expression at byte offset `at`.
+    pub(crate) fn expression_error(&mut self, at: usize, kind: ExpressionErrorKind, message: String) {
+        if let Some(diagnostic) = self.report(at, (true, false), message) {
+            diagnostic.is_consequence = kind == ExpressionErrorKind::InvalidDefinition;
+        }
+    }
+
+    /// Reports an error in the expression whose quoted TOML string spans `text`.
+    pub(crate) fn error_in_text(&mut self, text: Range<usize>, error: ExpressionError) {
         let quoted = self.text.get(text.clone()).unwrap_or_default();
         let is_multiline = quoted.starts_with("'''") || quoted.starts_with("\"\"\"");
         let quotes = match (is_multiline, quoted.starts_with(['\'', '"'])) {
@@ -94,16 +123,16 @@ impl<'a> Diagnostics<'a> {
             (false, true) => 1,
             (false, false) => 0,
         };
-        self.error((text.start + quotes + within).min(text.end), message);
+        self.expression_error((text.start + quotes + error.at).min(text.end), error.kind, error.message);
     }
 
-    /// Builds a diagnostic at byte offset `at`, unless it is a duplicate or is suppressed.
-    fn locate(
-        &self,
+    /// Records a diagnostic at byte offset `at`, unless it is a duplicate or is suppressed.
+    fn report(
+        &mut self,
         at: usize,
         (is_error, is_mistake): (bool, bool),
         mut message: String,
-    ) -> Option<Diagnostic> {
+    ) -> Option<&mut Diagnostic> {
         if at >= PLACEHOLDER.start {
             return None;
         }
@@ -122,9 +151,18 @@ impl<'a> Diagnostics<'a> {
             is_error,
             is_mistake,
             message,
+            is_consequence: false,
+            missing_index: None,
         };
+
         // A policy is compiled once for each distinct `after` delay, so a problem can be found repeatedly.
-        (!(is_error || is_mistake) || !self.found.contains(&diagnostic)).then_some(diagnostic)
+        if (is_error || is_mistake)
+            && self.found.iter().any(|found| found.identity() == diagnostic.identity())
+        {
+            return None;
+        }
+        self.found.push(diagnostic);
+        self.found.last_mut()
     }
 }
 

@@ -62,7 +62,7 @@ impl PolicyCompiler<'_> {
         text: &Spanned<String>,
         result: Result<T, ExpressionError>,
     ) -> Option<T> {
-        result.map_err(|error| self.diagnostics.error_in_text(text.span(), error.at, error.message)).ok()
+        result.map_err(|error| self.diagnostics.error_in_text(text.span(), error)).ok()
     }
 
     /// Resolves the response and the streams, and keeps the pending outputs that the current rules write.

@@ -97,9 +97,9 @@ impl PolicyCompiler<'_> {
                 Err(error) if definition.inputs.is_none() => {
                     let message =
                         format!("{file} needs a feature `{text}`, or a list of `inputs`: {}", error.message);
-                    self.diagnostics.error(at, message);
+                    self.diagnostics.expression_error(at, error.kind, message);
                 }
-                Err(error) => self.diagnostics.error_in_text(input.span(), error.at, error.message),
+                Err(error) => self.diagnostics.error_in_text(input.span(), error),
             }
             // Warn about misordered inputs. The model still produces scores for them, so the problem is easy
             // to miss.

@@ -200,11 +200,7 @@ pub fn errors_without_schema(pack: &PackDef) -> Vec<Diagnostic> {
         let named = policy.lets.0.iter().chain(&policy.features.0).map(|(_, text)| text);
         for expression in named.chain(policy.enabled_rules().map(|rule| &rule.when)) {
             if let Err(error) = Compiler::check_syntax(expression.get_ref()) {
-                Diagnostics::new(file, text, &mut found).error_in_text(
-                    expression.span(),
-                    error.at,
-                    error.message,
-                );
+                Diagnostics::new(file, text, &mut found).error_in_text(expression.span(), error);
             }
         }
     }
@@ -224,7 +220,7 @@ pub(super) fn likely_history(catalog: &Catalog, event: &EventDefinition) -> Opti
 
 /// Removes the errors that only refer to an invalid definition.
 pub(super) fn remove_consequences(found: &mut Vec<Diagnostic>) {
-    let is_cause = |found: &Diagnostic| !found.message.ends_with(tollgate_cel::INVALID_DEFINITION);
+    let is_cause = |found: &Diagnostic| !found.is_consequence;
     if found.iter().any(|found| found.is_error && is_cause(found)) {
         found.retain(is_cause);
     }

@@ -10,7 +10,7 @@ use crate::{
     model::{GROUPS_MAX, Precedence, Rule},
 };
 use std::collections::BTreeSet;
-use tollgate_cel::{Compiler, ExpressionId, find_file};
+use tollgate_cel::{Compiler, ExpressionErrorKind, ExpressionId, find_file};
 use tollgate_schema::suggest::nearest;
 use toml::Spanned;
 
@@ -172,8 +172,9 @@ impl PolicyCompiler<'_> {
             let (condition, reason, customer) = match compiled {
                 Ok(compiled) => compiled,
                 Err(error) => {
-                    let hint = if error.message.contains("unknown name") { CELL_HINT } else { "" };
-                    diagnostics.error(row.at, format!("{}: {}{hint}", row.when, error.message));
+                    let hint = if error.kind == ExpressionErrorKind::UnknownName { CELL_HINT } else { "" };
+                    let message = format!("{}: {}{hint}", row.when, error.message);
+                    diagnostics.expression_error(row.at, error.kind, message);
                     continue;
                 }
             };
