@@ -130,6 +130,7 @@ fn a_generation_problem_names_the_field_and_keeps_the_preview() {
     assert_eq!(taken["problem"], "table card_events already exists; choose another pack name");
     for (options, problem) in [
         (json!({ "entities": ["custmer"] }), "`entities`: the file has no column custmer"),
+        (json!({ "time": "a--id" }), "`time`: the file has no column a--id"),
         (json!({ "label": "currency" }), "set `fraud` with any of: EUR, USD"),
         (json!({ "label_delay": "soon" }), "`label_delay`: use a duration"),
         (json!({ "currency": "euro" }), "`currency`: euro is not a currency code"),

@@ -349,8 +349,7 @@ impl ColumnMapping {
         let formatted = self.options.time_format.as_ref().and_then(|format| parse_with(format, text));
         formatted.or_else(|| parse_time(text)).ok_or_else(|| {
             format!(
-                "invalid timestamp '{text:.40}'; use ISO 8601, or specify a format such as --time-format \
-                 '%m/%d/%Y %H:%M'"
+                "invalid timestamp '{text:.40}'; use ISO 8601, or set a time format such as '%m/%d/%Y %H:%M'"
             )
         })
     }

@@ -100,19 +100,6 @@ struct GeneratedPack {
     problem: Option<String>,
 }
 
-/// Replaces the command-line options in a message with the corresponding request fields.
-fn with_field_names(message: &str) -> String {
-    let options =
-        "id time-format time-unit time amount currency-column currency label-delay label-time label fraud";
-    let message = message
-        .replace("--id none", "--id to none")
-        .replace("pass --", "set --")
-        .replace("--entity", "`entities`");
-    options.split(' ').fold(message, |message, option| {
-        message.replace(&format!("--{option}"), &format!("`{}`", option.replace('-', "_")))
-    })
-}
-
 /// Generate a pack from sample events
 #[utoipa::path(
     post,
@@ -143,9 +130,9 @@ async fn generate(
             Ok(generated) => {
                 response.options = Some(generated.options);
                 response.files.extend(generated.pack.files);
-                response.warnings.extend(generated.warnings.iter().map(|text| with_field_names(text)));
+                response.warnings = generated.warnings;
             }
-            Err(error) => response.problem = Some(with_field_names(&error.to_string())),
+            Err(error) => response.problem = Some(error.to_string()),
         }
         anyhow::Ok(response)
     });

@@ -33,9 +33,11 @@ pub struct ApiError {
     pub message: String,
     /// The name of the invalid parameter, field or header.
     pub parameter: Option<String>,
+    /// Whether `parameter` is a path in the caller's message instead of the name of a column.
+    pub is_message_path: bool,
     /// The position of the error in the SQL text.
     pub position: Option<Position>,
-    /// The SQLSTATE of an error in a PL/pgSQL procedure.
+    /// The SQLSTATE of an error in a PL/pgSQL procedure or a schema change.
     pub sqlstate: Option<Box<str>>,
     /// The `Retry-After` value in seconds, if the error is transient.
     pub retry_after_s: Option<u64>,
@@ -48,6 +50,7 @@ impl ApiError {
             code,
             message: message.into(),
             parameter: None,
+            is_message_path: false,
             position: None,
             sqlstate: None,
             retry_after_s: None,

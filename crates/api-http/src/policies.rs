@@ -27,7 +27,7 @@ use tollgate_rules::{
     Policy,
     formats::{
         json_event::{self, MessageError},
-        json_response, prepare, tokens, unknown_fields,
+        json_response, prepare, tokens,
     },
     model::Format,
     runtime::{decide, dry_run::DETAIL_COLUMNS},
@@ -252,7 +252,8 @@ pub(crate) fn parse_error(policy: &Policy, error: MessageError) -> ApiError {
             ApiError::malformed(tokens::masked(&policy.event, format!("invalid request body: {error}")))
         }
         MessageError::Member { member, reason } => {
-            ApiError::parameter(&member, tokens::masked(&policy.event, reason))
+            let error = ApiError::parameter(&member, tokens::masked(&policy.event, reason));
+            ApiError { is_message_path: true, ..error }
         }
     }
 }
@@ -315,9 +316,9 @@ fn respond(status: StatusCode, policy: &Policy, row: &[Value], started: Instant)
 
 /// Replaces the parameter name in an error with the name of the request field that the caller sent.
 fn with_field_name(policy: &Policy, mut error: ApiError) -> ApiError {
-    // An unknown field can have the name of a column that is mapped to another field.
+    // A field can have the name of a column that is mapped to another field.
     if let (Some(parameter), Some(http)) = (&mut error.parameter, &policy.trigger.http)
-        && !error.message.starts_with(unknown_fields::UNKNOWN_FIELD)
+        && !error.is_message_path
     {
         *parameter = policy.event.path_of(&http.inputs, parameter);
     }

@@ -93,7 +93,8 @@ impl Design {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
         }
         if entities.is_empty() {
-            warnings.push("without an entity, rules cannot read earlier events; pass --entity".to_owned());
+            let remedy = roles.style.instruction("entities");
+            warnings.push(format!("without an entity, rules cannot read earlier events; {remedy}"));
         }
         Design { file, roles, id, time, entities, amount, currency_column, others, names, warnings }
     }

@@ -2,7 +2,6 @@
 //!
 //! The first scan of the file builds a `profile` of each column, from which `roles` and `design` derive the
 //! event table. The second scan measures `thresholds` for the `starter` rules. `render` produces the files.
-//! Messages refer to the options by their command-line names.
 
 mod design;
 mod names;
@@ -70,6 +69,35 @@ pub struct PackOptions {
     pub label_delay: Option<String>,
     /// The column with the time at which the label became known.
     pub label_time: Option<String>,
+    #[serde(skip)]
+    pub style: OptionStyle,
+}
+
+/// The way in which errors and warnings refer to the options.
+#[derive(Clone, Copy, Debug, Default)]
+pub enum OptionStyle {
+    #[default]
+    RequestField,
+    CommandLine,
+}
+
+impl OptionStyle {
+    /// Returns the name of the option that corresponds to a field of [`PackOptions`].
+    fn name(self, field: &str) -> String {
+        match self {
+            OptionStyle::RequestField => format!("`{field}`"),
+            OptionStyle::CommandLine if field == "entities" => "--entity".to_owned(),
+            OptionStyle::CommandLine => format!("--{}", field.replace('_', "-")),
+        }
+    }
+
+    /// Returns an instruction to specify an option.
+    fn instruction(self, field: &str) -> String {
+        match self {
+            OptionStyle::RequestField => format!("set {}", self.name(field)),
+            OptionStyle::CommandLine => format!("pass {}", self.name(field)),
+        }
+    }
 }
 
 /// The contents of one column of a file.
@@ -124,7 +152,12 @@ pub fn generate(
     let mut design = Design::new(profile, roles);
     let thresholds = thresholds::Thresholds::measure(source, &mut design)?;
     let starter = starter::Starter::new(&design, &thresholds);
-    ensure!(!starter.rules.is_empty(), "no starter rule fits these columns; pass --amount or --entity");
+    ensure!(
+        !starter.rules.is_empty(),
+        "no starter rule fits these columns; {} or {}",
+        options.style.instruction("amount"),
+        options.style.name("entities")
+    );
     let pack = PackDef { files: render::files(name, &design, &starter)?, name: name.to_owned() };
     let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
         let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n");
@@ -162,6 +195,7 @@ fn effective_options(Design { file, roles, .. }: &Design) -> PackOptions {
         fraud: roles.fraud.clone(),
         label_delay: has_delay.then(|| format_duration(roles.label_delay_us)),
         label_time: roles.label_time.map(header),
+        style: roles.style,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Assigns columns to roles. A role without an option is guessed from the names and values of the columns.
 
 use super::{
-    PackOptions,
+    OptionStyle, PackOptions,
     names::snake_case,
     profile::{FileProfile, MONEY, Profile, number},
 };
@@ -42,28 +42,31 @@ pub(super) struct Roles {
     pub(super) fraud: Vec<String>,
     pub(super) label_time: Option<usize>,
     pub(super) label_delay_us: i64,
+    pub(super) style: OptionStyle,
 }
 
 /// The columns of a file, and the indexes of those that already have a role.
 struct Candidates<'a> {
     columns: &'a [Profile],
     taken: Vec<usize>,
+    style: OptionStyle,
 }
 
 impl Candidates<'_> {
     /// Takes the column that an option names.
     fn named(&mut self, option: &str, name: Option<&String>) -> Result<Option<usize>> {
         let Some(name) = name.filter(|name| !name.is_empty()) else { return Ok(None) };
+        let option = self.style.name(option);
         let headers = || self.columns.iter().map(|column| column.header.as_str());
         let loose = |name: &str| name.to_lowercase().replace(|it: char| !it.is_alphanumeric(), "");
         let index = headers().position(|header| header == name);
         let Some(index) = index.or_else(|| headers().position(|header| loose(header) == loose(name))) else {
             let hint = Some(did_you_mean(name, headers())).filter(|hint| !hint.is_empty());
             let hint = hint.unwrap_or_else(|| format!("; use one of: {}", self.headers()));
-            bail!("--{option}: the file has no column {name}{hint}");
+            bail!("{option}: the file has no column {name}{hint}");
         };
-        ensure!(!self.columns[index].header.is_empty(), "--{option}: give the column a name in the header");
-        ensure!(!self.taken.contains(&index), "--{option}: {name} already has a role; use another column");
+        ensure!(!self.columns[index].header.is_empty(), "{option}: give the column a name in the header");
+        ensure!(!self.taken.contains(&index), "{option}: {name} already has a role; use another column");
         self.taken.push(index);
         Ok(Some(index))
     }
@@ -86,21 +89,29 @@ impl Candidates<'_> {
 impl Roles {
     pub(super) fn find(options: &PackOptions, file: &FileProfile) -> Result<Roles> {
         let columns = &file.columns[..];
-        let mut free = Candidates { columns, taken: Vec::new() };
+        let style = options.style;
+        let mut free = Candidates { columns, taken: Vec::new(), style };
         let id = free.named("id", options.id.as_ref())?;
         let time = free.named("time", options.time.as_ref())?;
         let amount = free.named("amount", options.amount.as_ref())?;
         let label = free.named("label", options.label.as_ref())?;
-        let label_time = free.named("label-time", options.label_time.as_ref())?;
-        let currency_column = free.named("currency-column", options.currency_column.as_ref())?;
-        let entities =
-            options.entities.iter().flatten().filter_map(|name| free.named("entity", Some(name)).transpose());
+        let label_time = free.named("label_time", options.label_time.as_ref())?;
+        let currency_column = free.named("currency_column", options.currency_column.as_ref())?;
+        let entities = options
+            .entities
+            .iter()
+            .flatten()
+            .filter_map(|name| free.named("entities", Some(name)).transpose());
         let mut entities = entities.collect::<Result<Vec<_>>>()?;
 
         let is_sparse = |column: &Profile| column.present * 10 < file.rows * 9;
         let time = time.or(free.guess(time.is_some(), |it| Some((is_sparse(it), time_rank(it)?))));
         let time = time.with_context(|| {
-            format!("cannot find the event time; pass --time with one of these headers: {}", free.headers())
+            format!(
+                "cannot find the event time; {} with one of these headers: {}",
+                style.instruction("time"),
+                free.headers()
+            )
         })?;
         let is_date = columns[time].bytes_max == 10 && columns[time].value_type() == Type::Timestamp;
         let clock = free.guess(!is_date, |it| it.is_mostly(it.clocks).then_some(()));
@@ -112,7 +123,8 @@ impl Roles {
         let has_timing = options.label_time.is_some() || options.label_delay.is_some();
         ensure!(
             label.is_some() || !has_timing && options.fraud.is_empty(),
-            "cannot find the labels; pass --label with one of these headers: {}",
+            "cannot find the labels; {} with one of these headers: {}",
+            style.instruction("label"),
             free.headers()
         );
         let label_time = label_time.or(free.guess(has_timing || label.is_none(), |it| {
@@ -134,24 +146,31 @@ impl Roles {
         }));
 
         if let Some(column) = amount.map(|index| &columns[index]).filter(|it| !has_amounts(it)) {
-            bail!("--amount: {} does not hold numbers; use another column, or none", column.header);
+            bail!(
+                "{}: {} does not hold numbers; use another column, or none",
+                style.name("amount"),
+                column.header
+            );
         }
         if let Some(column) =
             label_time.map(|index| &columns[index]).filter(|it| it.present > 0 && !has_times(it))
         {
             bail!(
-                "--label-time: {} does not hold timestamps; use another column or --label-delay",
-                column.header
+                "{}: {} does not hold timestamps; use another column or {}",
+                style.name("label_time"),
+                column.header,
+                style.name("label_delay")
             );
         }
         Ok(Roles {
             id,
             time,
             clock,
-            time_format: time_format(&columns[time])?,
+            time_format: time_format(&columns[time], style)?,
             time_unit_us: time_unit_us(
                 &columns[time],
-                duration_us("time-unit", options.time_unit.as_deref())?,
+                duration_us(&style.name("time_unit"), options.time_unit.as_deref())?,
+                style,
             )?,
             entities,
             amount,
@@ -161,10 +180,11 @@ impl Roles {
                 .minor_units
                 .unwrap_or(amount.is_some_and(|it| columns[it].is_named("cents minor"))),
             label,
-            fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud))?,
+            fraud: label.map_or(Ok(Vec::new()), |index| fraud(&columns[index], &options.fraud, style))?,
             label_time,
-            label_delay_us: duration_us("label-delay", options.label_delay.as_deref())?
+            label_delay_us: duration_us(&style.name("label_delay"), options.label_delay.as_deref())?
                 .unwrap_or(7 * MICROS_PER_DAY),
+            style,
         })
     }
 }
@@ -184,17 +204,24 @@ fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> boo
 
 fn currency(options: &PackOptions, column: Option<usize>) -> Result<Option<String>> {
     let Some(code) = options.currency.as_ref().filter(|code| !code.is_empty()) else { return Ok(None) };
-    ensure!(column.is_none(), "pass --currency or --currency-column, but not both");
+    let style = options.style;
+    ensure!(
+        column.is_none(),
+        "{} or {}, but not both",
+        style.instruction("currency"),
+        style.name("currency_column")
+    );
     ensure!(
         code.len() == 3 && code.chars().all(|it| it.is_ascii_alphabetic()),
-        "--currency: {code:.20} is not a currency code; use three letters, such as USD"
+        "{}: {code:.20} is not a currency code; use three letters, such as USD",
+        style.name("currency")
     );
     Ok(Some(code.to_ascii_uppercase()))
 }
 
 fn duration_us(option: &str, text: Option<&str>) -> Result<Option<i64>> {
     let parse = |text| tollgate_cel::span_us(text).ok().filter(|it| (0..=3650 * MICROS_PER_DAY).contains(it));
-    text.map(|text| parse(text).with_context(|| format!("--{option}: use a duration from 0s to 3650d")))
+    text.map(|text| parse(text).with_context(|| format!("{option}: use a duration from 0s to 3650d")))
         .transpose()
 }
 
@@ -223,22 +250,30 @@ fn time_rank(column: &Profile) -> Option<impl Ord + use<>> {
     is_time.then(|| (is_other, !has_times(column), is_date_only, column.rank(TIMES).unwrap_or(usize::MAX)))
 }
 
-fn time_format(column: &Profile) -> Result<Option<String>> {
+fn time_format(column: &Profile, style: OptionStyle) -> Result<Option<String>> {
     let header = &column.header;
     match Vec::from_iter(column.best_formats())[..] {
         [first, second, ..] => {
-            bail!("the dates in {header} are ambiguous; pass --time-format '{first}' or '{second}'")
+            bail!(
+                "the dates in {header} are ambiguous; {} '{first}' or '{second}'",
+                style.instruction("time_format")
+            )
         }
         [format] => Ok(Some(format.to_owned())),
         [] if column.has_dates() || column.is_mostly(column.numbers) => Ok(None),
-        [] => bail!("cannot read {header} as timestamps; pass a matching --time-format, or another --time"),
+        [] => bail!(
+            "cannot read {header} as timestamps; use a matching {}, or another {}",
+            style.name("time_format"),
+            style.name("time")
+        ),
     }
 }
 
-fn time_unit_us(column: &Profile, given_us: Option<i64>) -> Result<Option<i64>> {
+fn time_unit_us(column: &Profile, given_us: Option<i64>, style: OptionStyle) -> Result<Option<i64>> {
     ensure!(
         given_us.is_none_or(|unit_us| unit_us > 0 && column.is_mostly(column.numbers)),
-        "--time-unit must be positive and requires numbers in {}; correct or omit it",
+        "{} must be positive and requires numbers in {}; correct or omit it",
+        style.name("time_unit"),
         column.header
     );
     let units = [("step hour hours", 3600), ("day days", 86_400), ("minute minutes", 60)];
@@ -247,16 +282,24 @@ fn time_unit_us(column: &Profile, given_us: Option<i64>) -> Result<Option<i64>> 
 }
 
 /// Returns the labels that mean fraud, as the file spells them.
-fn fraud(column: &Profile, given: &[String]) -> Result<Vec<String>> {
+fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<String>> {
     let header = &column.header;
     let Some(values) = column.categories() else {
-        ensure!(!given.is_empty(), "{header} has too many distinct labels; pass --fraud, or another --label");
+        ensure!(
+            !given.is_empty(),
+            "{header} has too many distinct labels; {}, or another {}",
+            style.instruction("fraud"),
+            style.name("label")
+        );
         return Ok(given.to_vec());
     };
     let all = Vec::from_iter(values.iter().map(String::as_str)).join(", ");
     if given.is_empty() {
         return fraud_values(column).with_context(|| {
-            format!("cannot determine which labels in {header} mean fraud; pass --fraud with any of: {all}")
+            format!(
+                "cannot determine which labels in {header} mean fraud; {} with any of: {all}",
+                style.instruction("fraud")
+            )
         });
     }
     let mut found = Vec::new();
@@ -265,7 +308,11 @@ fn fraud(column: &Profile, given: &[String]) -> Result<Vec<String>> {
             it.eq_ignore_ascii_case(wanted) || number(it).is_some_and(|it| Some(it) == number(wanted))
         };
         let spellings = Vec::from_iter(values.iter().filter(is_same).cloned());
-        ensure!(!spellings.is_empty(), "--fraud: {header} never has the value {wanted}; use any of: {all}");
+        ensure!(
+            !spellings.is_empty(),
+            "{}: {header} never has the value {wanted}; use any of: {all}",
+            style.name("fraud")
+        );
         found.extend(spellings);
     }
     Ok(found)

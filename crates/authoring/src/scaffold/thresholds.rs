@@ -46,9 +46,10 @@ impl Thresholds {
         ids.sort_unstable();
         if let repeats @ 1.. = ids.array_windows().filter(|[left, right]| left == right).count() {
             let (name, rows) = (&design.id.name, counted(repeats, "row"));
+            let option = roles.style.name("id");
             design
                 .warnings
-                .push(format!("{name} repeats in {rows}; if they are separate events, pass --id none"));
+                .push(format!("{name} repeats in {rows}; if they are separate events, set {option} to none"));
         }
         let amount = high_percentile(amounts).filter(|amount| *amount > 0.0).unwrap_or(100.0);
         let amount = format!("{:.1e}", amount.clamp(1e-6, 1e12)).parse()?;

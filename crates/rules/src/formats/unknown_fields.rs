@@ -5,9 +5,6 @@ use crate::model::{Input, UnknownFields};
 use smallvec::SmallVec;
 use tollgate_schema::suggest::nearest;
 
-/// The start of the reason in every error and warning.
-pub const UNKNOWN_FIELD: &str = "unknown field";
-
 /// The number of unknown fields per object that are examined for misspellings.
 const NAMES_MAX: usize = 256;
 /// The number of edit distances that are computed per object.
@@ -63,7 +60,7 @@ pub fn check<'a>(
     });
     let error = |name: &str, remedy: &str| {
         let parent = String::from_iter(parent.iter().flat_map(|outer| [outer.as_str(), "."]));
-        member_error(format!("{parent}{name:.NAME_BYTES_MAX$}"), format!("{UNKNOWN_FIELD}; {remedy}"))
+        member_error(format!("{parent}{name:.NAME_BYTES_MAX$}"), format!("unknown field; {remedy}"))
     };
     let misspelled = pairs.take(COMPARISONS_MAX).find(|(name, wanted)| nearest(name, [*wanted]).is_some());
     let warning = misspelled.map(|(name, wanted)| error(name, &format!("did you mean {wanted}?")));

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 use tollgate_client::{Pipeline, ServerAddress};
 use tollgate_loadgen::{
     replay::{locations::Locations, survey::Survey, tap::Ticket},
-    simulate::{drive::cards::is_duplicate, tally::CallTally},
+    simulate::tally::CallTally,
 };
 use tollgate_sys::clock;
 
@@ -19,7 +19,7 @@ const SEASON_US: i64 = 366 * 24 * 3_600 * 1_000_000;
 
 /// Upserts the stations and bus routes.
 pub(super) fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
-    let (tally, mut pipeline) = open(server, STATION_WINDOW)?;
+    let (tally, mut pipeline) = open(server, STATION_WINDOW, false)?;
     for station in locations.new_stations() {
         pipeline.call("STATIONS.upsert", (), clock::now(), |params| {
             params.put_i16(station.id).put_str(&station.name).put_i16(station.fare_cents).put_i32(0);
@@ -34,7 +34,7 @@ pub(super) fn stations(server: &ServerAddress, locations: &Locations) -> Result<
 
 /// Creates the missing cards.
 pub(super) fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64) -> Result<()> {
-    let (tally, mut pipeline) = open(server, window)?;
+    let (tally, mut pipeline) = open(server, window, true)?;
     for (card_id, ticket) in survey.cards() {
         let season = ticket == Ticket::Season;
         pipeline.call("CARDS.insert", (), clock::now(), |params| {
@@ -49,16 +49,24 @@ pub(super) fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_
     }
     pipeline.finish(DRAIN_TIMEOUT)?;
     let tally = tally.lock();
-    let reason = tally.failures.reasons.keys().find(|reason| !is_duplicate(reason));
+    let reason = tally.failures.reasons.keys().next();
     ensure!(reason.is_none(), "CARDS.insert: {}", reason.map_or("", String::as_str));
     Ok(())
 }
 
-fn open(server: &ServerAddress, window: u32) -> Result<(Arc<Mutex<CallTally>>, Pipeline<()>)> {
+fn open(
+    server: &ServerAddress,
+    window: u32,
+    ignores_duplicates: bool,
+) -> Result<(Arc<Mutex<CallTally>>, Pipeline<()>)> {
     let tally = Arc::new(Mutex::new(CallTally::default()));
     let counted = tally.clone();
     let pipeline = Pipeline::open(server, window, move |(), reply| {
-        counted.lock().add(&reply);
+        if ignores_duplicates {
+            counted.lock().add_insert(&reply);
+        } else {
+            counted.lock().add(&reply);
+        }
     })?;
     Ok((tally, pipeline))
 }

@@ -162,6 +162,7 @@ impl Scaffold {
             fraud: self.fraud.clone(),
             label_delay: self.label_delay.clone(),
             label_time: column(&self.label_time),
+            style: scaffold::OptionStyle::CommandLine,
         }
     }
 

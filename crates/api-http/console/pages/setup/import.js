@@ -38,8 +38,7 @@ function* batches(rows) {
   }
 }
 
-function reject(totals, { line, source }, message) {
-  const error = message.replace(/, or specify a format such as --.*/, " or the format of the other rows");
+function reject(totals, { line, source }, error) {
   const kind = error.replaceAll(/'.*'|".*"|\b\d[\w.:-]*/g, "");
   const isListed = totals.reasons.has(kind) || totals.reasons.size < REASONS_MAX;
   const [key, example] = isListed ? [kind, error] : ["", "other problems"];

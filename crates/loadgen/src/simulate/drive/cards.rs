@@ -6,7 +6,7 @@ use crate::simulate::{
     choice::StationChoice,
     tally::CallTally,
 };
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use std::{sync::Arc, time::Instant};
@@ -24,7 +24,8 @@ pub fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) 
     let tally = Arc::new(Mutex::new(CallTally::default()));
     let counted = tally.clone();
     let mut pipeline = Pipeline::open(&drive.server, drive.window, move |(), reply| {
-        counted.lock().add(&reply);
+        // An interrupted run may have created some of the cards.
+        counted.lock().add_insert(&reply);
     })?;
     // The last card marks the set as complete, so it is inserted only after all others have succeeded.
     for card_id in 1..count {
@@ -35,7 +36,9 @@ pub fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) 
         insert(&mut pipeline, &cards::card(card_id))?;
     }
     pipeline.finish(DRAIN_TIMEOUT)?;
-    check(&tally.lock())?;
+    if let Some(reason) = tally.lock().failures.reasons.keys().next() {
+        bail!("cards could not be created: {reason}");
+    }
     let mut last = Pipeline::open(&drive.server, 1, move |(), reply| {
         tally.lock().add(&reply);
     })?;
@@ -57,20 +60,6 @@ fn card_exists(connection: &mut Connection, card_id: i32) -> Result<bool> {
     let response = connection.call("CARDS.select", &[Value::Integer(card_id)])?;
     ensure!(response.is_success(), "CARDS.select: {}", response.status_text);
     Ok(!response.into_first_table().rows.is_empty())
-}
-
-/// Fails on any error except duplicates, which an interrupted run can cause.
-fn check(tally: &CallTally) -> Result<()> {
-    let reasons = &tally.failures.reasons;
-    let other = reasons.keys().find(|reason| !is_duplicate(reason));
-    ensure!(other.is_none(), "cards could not be created: {}", other.map_or("", String::as_str));
-    Ok(())
-}
-
-/// Returns whether an insert failed because the row already exists.
-pub fn is_duplicate(reason: &str) -> bool {
-    let reason = reason.to_ascii_lowercase();
-    ["constraint", "duplicate", "unique", "primary key"].iter().any(|word| reason.contains(word))
 }
 
 fn insert(pipeline: &mut Pipeline<()>, card: &Card) -> Result<(), ClientError> {
