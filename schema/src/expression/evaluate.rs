@@ -185,8 +185,8 @@ impl Function {
         let text =
             |at: usize| if let Value::Varchar(text) = &values[at] { Some(text.as_str()) } else { None };
         match self {
-            Function::Upper => text(0).map(str::to_uppercase),
-            Function::Lower => text(0).map(str::to_lowercase),
+            Function::Upper => text(0).map(scalar::uppercase),
+            Function::Lower => text(0).map(scalar::lowercase),
             Function::Concat => (0..values.len()).map(text).collect(),
             _ => {
                 let length = match values.get(2) {

@@ -53,6 +53,32 @@ pub fn abs(number: &Value) -> Result<Value, ArithmeticError> {
     )
 }
 
+/// Maps a character to exactly one lowercase character, as the locale C.UTF-8 does.
+pub fn lower(letter: char) -> char {
+    letter.to_lowercase().next().unwrap_or(letter)
+}
+
+/// Maps a character to exactly one uppercase character.
+pub fn upper(letter: char) -> char {
+    let mapped = match letter as u32 {
+        // Greek letters with a subscript iota, which Rust expands to two letters.
+        code @ 0x1F80..=0x1FAF => char::from_u32(code | 8),
+        code @ (0x1FB3 | 0x1FC3 | 0x1FF3) => char::from_u32(code + 9),
+        _ => Some(letter.to_uppercase()).filter(|all| all.len() == 1).and_then(|mut all| all.next()),
+    };
+    mapped.unwrap_or(letter)
+}
+
+/// Implements `LOWER`.
+pub fn lowercase(text: &str) -> String {
+    if text.is_ascii() { text.to_ascii_lowercase() } else { text.chars().map(lower).collect() }
+}
+
+/// Implements `UPPER`.
+pub fn uppercase(text: &str) -> String {
+    if text.is_ascii() { text.to_ascii_uppercase() } else { text.chars().map(upper).collect() }
+}
+
 /// Implements `SUBSTRING`. Characters are numbered from 1. If `from` is less than 1, the positions before the
 /// first character still count toward `length`. A negative length selects nothing.
 pub fn substring(text: &str, from: i64, length: Option<i64>) -> &str {

@@ -3,7 +3,10 @@
 
 use super::{Entry, number::round};
 use crate::{Datum, SqlError, error::Result, numeric::Rounding};
-use tollgate_schema::{expression::scalar::substring, types::VALUE_BYTES_MAX};
+use tollgate_schema::{
+    expression::scalar::{lowercase, substring, uppercase},
+    types::VALUE_BYTES_MAX,
+};
 
 pub(super) const ENTRIES: &[Entry] = &[
     ("char_length character_length length", "text -> bigint", |a| Ok(length(a[0].as_str()).into())),
@@ -11,8 +14,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("octet_length length", "varbinary -> bigint", |a| {
         Ok(if let Datum::Binary(bytes) = &a[0] { (bytes.len() as i64).into() } else { Datum::Null })
     }),
-    ("lower lcase", "text -> text", |a| text(&a[0].as_str().to_lowercase())),
-    ("upper ucase", "text -> text", |a| text(&a[0].as_str().to_uppercase())),
+    ("lower lcase", "text -> text", |a| text(&lowercase(a[0].as_str()))),
+    ("upper ucase", "text -> text", |a| text(&uppercase(a[0].as_str()))),
     ("concat", "printable... -> text", |a| join(a, "")),
     ("concat_ws", "text, printable... => text", |a| {
         if a[0].is_null() { Ok(Datum::Null) } else { join(&a[1..], a[0].as_str()) }

@@ -1,26 +1,6 @@
-//! Case mapping and character classes, as in the locale C.UTF-8. Case mapping is one character to one.
+//! Case mapping and character classes, as in the locale C.UTF-8.
 
-pub(super) fn lower(c: char) -> char {
-    c.to_lowercase().next().unwrap_or(c)
-}
-
-pub(super) fn upper(c: char) -> char {
-    let mapped = match c as u32 {
-        // Greek letters with a subscript iota, which Rust expands to two letters.
-        code @ 0x1F80..=0x1FAF => char::from_u32(code | 8),
-        code @ (0x1FB3 | 0x1FC3 | 0x1FF3) => char::from_u32(code + 9),
-        _ => Some(c.to_uppercase()).filter(|all| all.len() == 1).and_then(|mut all| all.next()),
-    };
-    mapped.unwrap_or(c)
-}
-
-pub(super) fn lowercase(text: &str) -> String {
-    if text.is_ascii() { text.to_ascii_lowercase() } else { text.chars().map(lower).collect() }
-}
-
-pub(super) fn uppercase(text: &str) -> String {
-    if text.is_ascii() { text.to_ascii_uppercase() } else { text.chars().map(upper).collect() }
-}
+pub(super) use tollgate_schema::expression::scalar::{lower, lowercase, upper, uppercase};
 
 /// Returns whether `c` is a letter or a decimal digit of any script.
 pub(super) fn is_alphanumeric(c: char) -> bool {
