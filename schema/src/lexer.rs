@@ -4,14 +4,15 @@
 //! The rules are PostgreSQL's: block comments nest, and a line comment ends at a line feed or a carriage
 //! return. Scanning takes linear time, does not recurse and does not allocate.
 
+mod cursor;
+mod quoting;
+
+pub use cursor::{Cursor, SyntaxError, TokenSource};
+
 use crate::ddl::Position;
-use sqlparser::{
-    dialect::GenericDialect,
-    tokenizer::{Token as ParserToken, Tokenizer},
-};
 
 /// The lexical class of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Kind {
     /// A keyword or an unquoted identifier.
     Word,
@@ -25,20 +26,26 @@ pub enum Kind {
     Symbol,
     /// A string, quoted identifier or comment without its closing delimiter. It covers the rest of the text.
     Unterminated,
+    /// The end of the input, whose text is empty.
+    #[default]
+    End,
 }
 
 /// A slice of the text that is neither whitespace nor a comment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Token<'a> {
     pub kind: Kind,
     /// The source text, including any quotes.
     pub text: &'a str,
     /// The byte offset in the whole text.
     pub start: usize,
+    /// The same offset in characters.
+    pub start_character: u32,
+    pub at: Position,
 }
 
 /// Operators of more than one character, longest first.
-const OPERATORS: [&str; 24] = [
+pub const OPERATORS: [&str; 24] = [
     "!~~*", "!~~", "!~*", "~~*", "->>", "<=>", "!~", "~~", "~*", "->", "<=", ">=", "<>", "!=", "<<", ">>",
     "||", "::", ":=", "=>", "==", "^@", "&&", "@>",
 ];
@@ -64,43 +71,64 @@ impl Token<'_> {
         self.start + self.text.len()
     }
 
+    /// Returns whether this is a keyword or an identifier, quoted or not.
+    pub fn is_name(&self) -> bool {
+        matches!(self.kind, Kind::Word | Kind::QuotedName)
+    }
+
     /// Returns the content of a string or quoted identifier, and any other token in lower case.
     pub fn value(&self) -> String {
-        match matches!(self.kind, Kind::String | Kind::QuotedName).then(|| self.decode()) {
-            Some(Ok(
-                ParserToken::SingleQuotedString(text)
-                | ParserToken::EscapedStringLiteral(text)
-                | ParserToken::NationalStringLiteral(text)
-                | ParserToken::UnicodeStringLiteral(text),
-            )) => text,
+        self.content().unwrap_or_else(|| self.text.to_lowercase())
+    }
 
-            Some(Ok(ParserToken::Word(word))) => word.value,
-            _ => self.text.to_lowercase(),
+    fn content(&self) -> Option<String> {
+        match self.kind {
+            Kind::String | Kind::QuotedName => quoting::unquote(self.text),
+            _ => None,
         }
     }
 
-    /// Converts the token to exactly one sqlparser token, resolving escape sequences.
+    /// Returns a keyword or an identifier without its quotes, preserving its case.
+    pub fn name_as_written(&self) -> Option<String> {
+        match self.kind {
+            Kind::Word => Some(self.text.to_owned()),
+            Kind::QuotedName => self.content(),
+            _ => None,
+        }
+    }
+
+    /// Returns the content of a string without a prefix: `'…'` or `$tag$…$tag$`.
+    pub(crate) fn plain_string(&self) -> Option<String> {
+        if self.text.starts_with(['\'', '$']) { self.content() } else { None }
+    }
+
+    /// Returns the digits of `X'…'` or `0x…`.
+    pub(crate) fn hex_digits(&self) -> Option<&str> {
+        match self.text.as_bytes() {
+            [b'x' | b'X', b'\'', .., b'\''] => Some(&self.text[2..self.text.len() - 1]),
+            _ => self.text.strip_prefix("0x"),
+        }
+    }
+
+    /// Checks the token's quotes and escape sequences.
     ///
     /// # Errors
-    /// Returns a message if the token is unterminated or malformed.
-    pub fn decode(&self) -> Result<ParserToken, String> {
-        match (self.kind, self.text.as_bytes()[0]) {
-            (Kind::Word, _) => Ok(ParserToken::make_word(self.text, None)),
-            (Kind::Parameter, _) => Ok(ParserToken::Placeholder(self.text.to_string())),
-            (Kind::Unterminated, b'/') => {
-                Err("unterminated comment: block comments nest, so each /* needs its own */".to_string())
+    /// Fails if the token is unterminated or malformed.
+    pub fn check<E: SyntaxError>(&self) -> Result<(), E> {
+        let message = match self.kind {
+            Kind::Unterminated if self.text.starts_with('/') => {
+                "unterminated comment: block comments nest, so each /* needs its own */".to_owned()
             }
-            (Kind::Unterminated, b'"' | b'`') => Err("unterminated quoted identifier".to_string()),
-            (Kind::Unterminated, _) => Err("unterminated string literal".to_string()),
-            (Kind::String, b'$') => {
-                let tag = self.text[1..].find('$').map_or(0, |at| at + 2);
-                Ok(ParserToken::SingleQuotedString(self.text[tag..self.text.len() - tag].to_string()))
+            Kind::Unterminated if self.text.starts_with(['"', '`']) => {
+                "unterminated quoted identifier".to_owned()
             }
-            _ => match Tokenizer::new(&GenericDialect, self.text).tokenize().map(<[_; 1]>::try_from) {
-                Ok(Ok([token])) => Ok(token),
-                _ => Err(format!("malformed literal {:.40}", self.text)),
-            },
-        }
+            Kind::Unterminated => "unterminated string literal".to_owned(),
+            Kind::String if !self.text.starts_with('\'') && self.content().is_none() => {
+                format!("malformed literal {:.40}", self.text)
+            }
+            _ => return Ok(()),
+        };
+        Err(E::at_token(*self, message))
     }
 }
 
@@ -109,11 +137,12 @@ impl Token<'_> {
 pub struct Lexer<'a> {
     text: &'a str,
     offset: usize,
+    locator: Locator<'a>,
 }
 
 impl<'a> Lexer<'a> {
     pub fn new(text: &'a str) -> Lexer<'a> {
-        Lexer { text, offset: 0 }
+        Lexer { text, offset: 0, locator: Locator::new(text) }
     }
 
     /// Returns the whole text.
@@ -126,7 +155,7 @@ impl<'a> Lexer<'a> {
         self.offset
     }
 
-    /// Continues scanning at a byte offset.
+    /// Continues scanning at a byte offset, which must not be before the start of the last token.
     pub fn seek(&mut self, offset: usize) {
         self.offset = offset;
     }
@@ -134,6 +163,16 @@ impl<'a> Lexer<'a> {
     /// Returns the next token without consuming it.
     pub fn peek(&self) -> Option<Token<'a>> {
         self.clone().next()
+    }
+
+    /// Returns the token that marks the end of the text.
+    pub fn end_token(&self) -> Token<'a> {
+        self.clone().token(Kind::End, "", self.text.len())
+    }
+
+    fn token(&mut self, kind: Kind, text: &'a str, start: usize) -> Token<'a> {
+        let at = self.locator.position(start);
+        Token { kind, text, start, start_character: self.locator.characters, at }
     }
 }
 
@@ -146,7 +185,7 @@ impl<'a> Iterator for Lexer<'a> {
             let (kind, length) = scan(rest)?;
             self.offset += length;
             if let Some(kind) = kind {
-                return Some(Token { kind, text: &rest[..length], start });
+                return Some(self.token(kind, &rest[..length], start));
             }
         }
     }
@@ -293,21 +332,23 @@ pub fn statements(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
 }
 
 /// A converter from ascending byte offsets to lines and columns.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Locator<'a> {
     text: &'a str,
     offset: usize,
+    characters: u32,
     position: Position,
 }
 
 impl<'a> Locator<'a> {
     pub fn new(text: &'a str) -> Locator<'a> {
-        Locator { text, offset: 0, position: Position { line: 1, column: 1 } }
+        Locator { text, offset: 0, characters: 0, position: Position { line: 1, column: 1 } }
     }
 
     /// Returns the position of `offset`, which must not be less than that of the previous call.
     pub fn position(&mut self, offset: usize) -> Position {
         for letter in self.text[self.offset..offset].chars() {
+            self.characters = self.characters.saturating_add(1);
             let Position { line, column } = self.position;
             self.position = match letter {
                 '\n' => Position { line: line.saturating_add(1), column: 1 },
@@ -340,13 +381,22 @@ mod tests {
     }
 
     #[test]
-    fn each_lexeme_decodes_to_one_parser_token() {
-        let literals =
-            ["1", "1.", ".5", "1.5e-3", "2E4", "7L", "0xff", "x'00'", "N'é'", "U&'\\0041'", "$$ $$"];
-        for text in OPERATORS.into_iter().chain(literals) {
+    fn quotes_and_escape_sequences_are_resolved() {
+        for (text, expected) in [
+            (r"E'\101\x41\u00e9\U000000e9\xz\q\''''", Some("AAééxzq''")),
+            (r"u&'\0041\+0000e9\\'''", Some(r"Aé\'")),
+            (r"N'a''\'", Some(r"a'\")),
+            (r"E'\0'", None),
+            (r"E'\xff'", None),
+            (r"E'\u12'", None),
+            (r"U&'\D800'", None),
+            (r"U&'\'", None),
+        ] {
             let token = Lexer::new(text).next().unwrap();
-            assert!(token.text == text && token.decode().is_ok(), "{text}");
+            assert_eq!(token.content().as_deref(), expected, "{text}");
+            assert_eq!(token.check::<ddl::DdlError>().is_ok(), expected.is_some(), "{text}");
         }
+
         let values: Vec<_> =
             Lexer::new("Ab \"A\"\"b\" E'\\t''' $q$'$q$").map(|token| token.value()).collect();
         assert_eq!(values, ["ab", "A\"b", "\t'", "'"]);

@@ -4,12 +4,19 @@
 use crate::{
     copy::{CopyOptions, column_list},
     error::{Error, Result, code},
-    tokens::Tokens,
 };
 use std::ops::Range;
 use tollgate_config::limits;
-use tollgate_schema::lexer::{self, Kind};
+use tollgate_schema::lexer::{self, Cursor, Kind, Lexer, SyntaxError, Token};
 use tollgate_sql::main_keyword;
+
+pub(crate) type Tokens<'a> = Cursor<'a, Error, Lexer<'a>>;
+
+impl SyntaxError for Error {
+    fn at_token(token: Token<'_>, message: String) -> Error {
+        Error { position: Some(token.start_character as usize + 1), ..Error::new(code::SYNTAX, message) }
+    }
+}
 
 /// SQL text to pass to the engine.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
@@ -112,8 +119,8 @@ fn sql_at(text: &str, at: Range<usize>) -> Sql {
 }
 
 fn read(text: &str) -> Result<Command> {
-    let mut tokens = Tokens::new(text);
-    let Some(first) = tokens.next() else { return Ok(Command::Empty) };
+    let mut tokens = Tokens::from_text(text);
+    let Some(first) = tokens.rest.next() else { return Ok(Command::Empty) };
     let (verb, tokens) = (main_keyword(text).unwrap_or(first).text.to_ascii_uppercase(), &mut tokens);
     let command = match verb.as_str() {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
@@ -135,7 +142,7 @@ fn read(text: &str) -> Result<Command> {
         "FETCH" | "MOVE" => fetch(tokens, verb == "MOVE")?,
         "COPY" => copy(text, tokens)?,
         // Connection pools send UNLISTEN before they reuse a connection.
-        "UNLISTEN" if tokens.next().is_some() => Command::NoOp("UNLISTEN"),
+        "UNLISTEN" if tokens.take().kind != Kind::End => Command::NoOp("UNLISTEN"),
         "LISTEN" | "NOTIFY" => {
             return Err(unsupported(
                 "LISTEN and NOTIFY are not supported; consume a stream instead (see docs/guides/kafka.md)",
@@ -147,6 +154,7 @@ fn read(text: &str) -> Result<Command> {
         _ if is_query(text) => return Ok(Command::Query(sql_at(text, 0..text.len()))),
         _ => {
             let object = tokens
+                .rest
                 .find(|token| !token.is_any(&["unique", "or", "replace"]))
                 .filter(|token| token.kind == Kind::Word);
             let object = object.filter(|_| ["CREATE", "ALTER", "DROP"].contains(&verb.as_str()));
@@ -154,7 +162,8 @@ fn read(text: &str) -> Result<Command> {
             return Ok(Command::Change { sql: sql_at(text, 0..text.len()), tag });
         }
     };
-    if tokens.peek().is_some() { Err(tokens.expected("the end of the statement")) } else { Ok(command) }
+    tokens.expect_end()?;
+    Ok(command)
 }
 
 /// Returns whether the statement is read-only, based on its first keyword after any WITH clause.
@@ -170,8 +179,27 @@ fn query(sql: Sql) -> Result<Sql> {
     }
 }
 
+/// Consumes a name or an option value.
+pub(crate) fn take_value(tokens: &mut Tokens<'_>, description: &str) -> Result<String> {
+    match tokens.peek().kind {
+        Kind::Word | Kind::QuotedName | Kind::String | Kind::Number => Ok(tokens.take().value()),
+        _ => Err(tokens.expected(description)),
+    }
+}
+
+/// Consumes tokens through the `)` that matches the `(` just read, and returns the byte range between them.
+fn enclosed(tokens: &mut Tokens<'_>) -> Result<Range<usize>> {
+    let start = tokens.rest.offset();
+    let mut depth = 1;
+    let close = tokens.rest.find(|token| {
+        depth += i32::from(token.is("(")) - i32::from(token.is(")"));
+        depth == 0
+    });
+    close.map(|close| start..close.start).ok_or_else(|| tokens.expected("`)`"))
+}
+
 fn name(tokens: &mut Tokens<'_>) -> Result<String> {
-    let mut name = tokens.value("a name")?;
+    let mut name = take_value(tokens, "a name")?;
     // Truncate long names, as PostgreSQL does.
     name.truncate(name.floor_char_boundary(limits::POSTGRES_NAME_BYTES_MAX));
     Ok(name)
@@ -244,7 +272,7 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         );
     }
     let is_local = tokens.accept("local");
-    if !tokens.clone().accept("session authorization") {
+    if !tokens.is_next("session authorization") {
         tokens.accept("session");
     }
     let name = setting_name(tokens)?;
@@ -253,9 +281,8 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         return Ok(Command::Set { name, value: None, is_local });
     }
     if name == "timezone" && tokens.accept("interval") {
-        let offset = tokens.value("an offset such as '+02:00'")?;
-        let is_hours =
-            !offset.contains([':', '.']) && !tokens.clone().accept("hour to") && tokens.accept("hour");
+        let offset = take_value(tokens, "an offset such as '+02:00'")?;
+        let is_hours = !offset.contains([':', '.']) && !tokens.is_next("hour to") && tokens.accept("hour");
         if offset.matches(':').count() == 1 {
             tokens.accept("hour to minute");
         }
@@ -263,8 +290,8 @@ fn set(tokens: &mut Tokens<'_>) -> Result<Command> {
         return Ok(Command::Set { name, value: Some(value), is_local });
     }
     let mut value = String::new();
-    for token in tokens {
-        token.decode().map_err(|message| Error::new(code::SYNTAX, message))?;
+    for token in &mut tokens.rest {
+        token.check::<Error>()?;
         // Schema names in `search_path` keep their quotes, because SHOW returns them quoted.
         let keeps_quotes = token.kind == Kind::QuotedName && name == "search_path";
         value += &if keeps_quotes { token.text.to_string() } else { token.value() };
@@ -286,7 +313,10 @@ fn declare(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     let is_held = tokens.accept("with hold");
     tokens.accept("without hold");
     tokens.expect("for")?;
-    Ok(Command::Declare { name, query: query(sql_at(text, tokens.rest()))?, is_binary, is_held })
+
+    let query = query(sql_at(text, tokens.rest.offset()..text.len()))?;
+    tokens.rest.seek(text.len());
+    Ok(Command::Declare { name, query, is_binary, is_held })
 }
 
 fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
@@ -294,10 +324,10 @@ fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
         return Err(unsupported(FORWARD_ONLY));
     }
     tokens.accept_any(&["next", "forward"]);
-    let count = tokens.peek().and_then(|token| token.text.parse().ok());
+    let count = tokens.peek().text.parse().ok();
     let rows = if tokens.accept("all") { None } else { Some(count.unwrap_or(1)) };
     if count.is_some() {
-        tokens.next();
+        tokens.take();
     }
     tokens.accept_any(&["from", "in"]);
     Ok(Command::Fetch { name: name(tokens)?, rows, is_move })
@@ -305,19 +335,18 @@ fn fetch(tokens: &mut Tokens<'_>, is_move: bool) -> Result<Command> {
 
 fn copy(text: &str, tokens: &mut Tokens<'_>) -> Result<Command> {
     let query = if tokens.accept("(") {
-        query(sql_at(text, tokens.enclosed()?))?
+        query(sql_at(text, enclosed(tokens)?))?
     } else {
-        let start = tokens.peek().map_or(0, |token| token.start);
+        let start = tokens.peek().start;
         name(tokens)?;
         if tokens.accept(".") {
             name(tokens)?;
         }
-        let table = &text[start..tokens.clone().rest().start];
+        let table = &text[start..tokens.rest.offset()];
         let mut list = tokens.clone();
-        let columns = if tokens.accept("(") { &text[tokens.enclosed()?] } else { "*" };
+        let columns = if tokens.accept("(") { &text[enclosed(tokens)?] } else { "*" };
         if tokens.accept("from stdin") {
-            let columns =
-                if list.peek().is_some_and(|it| it.is("(")) { column_list(&mut list)? } else { Vec::new() };
+            let columns = if list.is_next("(") { column_list(&mut list)? } else { Vec::new() };
             let options = CopyOptions::parse(tokens, true)?;
             return Ok(Command::CopyFrom { table: table.to_string(), columns, options });
         }

@@ -16,7 +16,6 @@ mod reply;
 mod session;
 mod sessions;
 mod settings;
-mod tokens;
 mod transaction;
 mod types;
 pub mod value;

@@ -4,6 +4,7 @@ use sqlparser::tokenizer::Span;
 use std::fmt;
 use tollgate_schema::{
     ddl::Position,
+    lexer::{SyntaxError, Token},
     value::{ArithmeticError, ConvertError},
 };
 use tollgate_storage::tier::DiskError;
@@ -142,6 +143,12 @@ impl fmt::Display for SqlError {
 }
 
 impl std::error::Error for SqlError {}
+
+impl SyntaxError for SqlError {
+    fn at_token(token: Token<'_>, message: String) -> SqlError {
+        SqlError { position: Some(token.at), ..SqlError::syntax(message) }
+    }
+}
 
 impl From<DiskError> for SqlError {
     fn from(error: DiskError) -> SqlError {

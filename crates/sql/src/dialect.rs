@@ -16,8 +16,10 @@ use sqlparser::{
     ast::Expr,
     dialect::{Dialect, GenericDialect},
     parser::{Parser, ParserError},
+    tokenizer::{Token, Tokenizer},
 };
 use std::{any::TypeId, cell::Cell};
+use tollgate_schema::lexer::{self, Kind};
 
 /// The approximate parser work between two calls of a hook.
 const STEPS_PER_HOOK: usize = 8;
@@ -150,4 +152,36 @@ impl Dialect for BoundedDialect {
         supports_window_clause_named_window_reference,
         supports_window_function_null_treatment_arg,
     );
+}
+
+/// Converts a lexeme that has passed [`lexer::Token::check`] to exactly one sqlparser token.
+pub(crate) fn parser_token(lexeme: lexer::Token<'_>) -> Result<Token, String> {
+    Ok(match (lexeme.kind, lexeme.text.as_bytes()[0].to_ascii_uppercase()) {
+        (Kind::Word, _) => Token::make_word(lexeme.text, None),
+        (Kind::QuotedName, quote) => Token::make_word(&lexeme.value(), Some(quote.into())),
+        (Kind::Parameter, _) => Token::Placeholder(lexeme.text.to_string()),
+        (Kind::String, b'\'' | b'$') => Token::SingleQuotedString(lexeme.value()),
+        (Kind::String, b'E') => Token::EscapedStringLiteral(lexeme.value()),
+        (Kind::String, b'N') => Token::NationalStringLiteral(lexeme.value()),
+        (Kind::String, b'U') => Token::UnicodeStringLiteral(lexeme.value()),
+        _ => match Tokenizer::new(&GenericDialect, lexeme.text).tokenize().map(<[_; 1]>::try_from) {
+            Ok(Ok([token])) => token,
+            _ => return Err(format!("malformed literal {:.40}", lexeme.text)),
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_lexeme_converts_to_one_parser_token() {
+        let literals =
+            ["1", "1.", ".5", "1.5e-3", "2E4", "7L", "0xff", "x'00'", "N'é'", "U&'\\0041'", "$$ $$"];
+        for text in lexer::OPERATORS.into_iter().chain(literals) {
+            let lexeme = lexer::Lexer::new(text).next().unwrap();
+            assert!(lexeme.text == text && parser_token(lexeme).is_ok(), "{text}");
+        }
+    }
 }

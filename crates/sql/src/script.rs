@@ -4,7 +4,7 @@
 use crate::{
     Conventions, ErrorKind, PlanBudget, SqlError,
     budget::interruptible,
-    dialect::{BoundedDialect, postgres, too_deep},
+    dialect::{BoundedDialect, parser_token, postgres, too_deep},
     error::Result,
     limits::{
         NAME_BYTES_MAX, NESTING_MAX, PARAMETERS_MAX, POSTGRES_PARAMETERS_MAX, STATEMENTS_MAX, TEXT_BYTES_MAX,
@@ -19,7 +19,7 @@ use sqlparser::{
 };
 use tollgate_schema::{
     ddl::Position,
-    lexer::{self, Kind, Lexer, Locator},
+    lexer::{self, Kind, Lexer},
 };
 
 /// Stack space per syntax tree level. Each level corresponds to a word, an operator or a parenthesis. In
@@ -176,10 +176,13 @@ fn syntax_bytes(text: &str) -> usize {
 
 /// Converts the lexer's tokens for the parser.
 fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> {
-    let (mut locator, mut tokens, mut is_first) = (Locator::new(text), Vec::new(), true);
+    let mut tokens = Vec::new();
+    let mut is_first = true;
     let mut lexer = Lexer::new(text);
     while let Some(lexeme) = lexer.next() {
-        let Position { line, column } = locator.position(lexeme.start);
+        lexeme.check::<SqlError>()?;
+
+        let Position { line, column } = lexeme.at;
         let start = Location::new(line.into(), column.into());
         let span = Span::new(start, start);
         if std::mem::replace(&mut is_first, lexeme.is(";")) && lexeme.starts_ddl() {
@@ -188,7 +191,7 @@ fn tokenize(text: &str, conventions: Conventions) -> Result<Vec<TokenWithSpan>> 
             );
         }
         let token = match conventions {
-            Conventions::VoltDb => lexeme.decode().map(Some),
+            Conventions::VoltDb => parser_token(lexeme).map(Some),
             Conventions::PostgreSql => {
                 postgres::decode(lexeme, &mut lexer, tokens.last().map(|last: &TokenWithSpan| &last.token))
             }

@@ -2,8 +2,9 @@
 //! are displayed as names.
 
 use super::{CatalogContext, NAMESPACES, relations::quote_name};
-use crate::{tokens::Tokens, types};
+use crate::types;
 use std::sync::Arc;
+use tollgate_schema::lexer::Lexer;
 use tollgate_sql::{Datum, ErrorKind, Function, SqlError, SqlType};
 
 /// An OID alias type: its name, a lookup from qualified name to OID, and a lookup from OID to name.
@@ -73,7 +74,7 @@ fn type_oid(name: &str) -> Option<i64> {
 /// Splits a qualified SQL name at its dots. A multi-word type name remains one part.
 pub(super) fn name_parts(text: &str) -> Vec<String> {
     let mut parts = vec![String::new()];
-    for token in Tokens::new(text) {
+    for token in Lexer::new(text) {
         let last = parts.last_mut().expect("parts is never empty");
         match token.text {
             "." => parts.push(String::new()),

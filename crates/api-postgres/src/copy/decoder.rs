@@ -272,7 +272,7 @@ fn backslash_sequence(rest: &mut &[u8]) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tokens::Tokens;
+    use crate::command::Tokens;
     use proptest::{array::uniform2, collection::vec, option, prelude::*};
     use tollgate_sql::SqlType;
 
@@ -280,7 +280,7 @@ mod tests {
         ["", "DELIMITER ',' NULL 'x'", "CSV", r"(FORMAT csv, ESCAPE '\', NULL 'N')", "BINARY"];
 
     fn setup(options: &str) -> (CopyOptions, [Column; 2]) {
-        let options = CopyOptions::parse(&mut Tokens::new(options), true).unwrap();
+        let options = CopyOptions::parse(&mut Tokens::from_text(options), true).unwrap();
         (options, ["a", "b"].map(|name| Column::new(name, SqlType::Text)))
     }
 

@@ -2,14 +2,14 @@
 
 use super::{CopyFormat, CopyOptions};
 use crate::{
+    command::{Tokens, take_value},
     error::{Error, Result, code},
-    tokens::Tokens,
 };
 use tollgate_config::limits;
 
 fn value(tokens: &mut Tokens<'_>) -> Result<String> {
     tokens.accept("as");
-    tokens.value("an option value")
+    take_value(tokens, "an option value")
 }
 
 fn character(tokens: &mut Tokens<'_>) -> Result<Option<u8>> {
@@ -24,15 +24,18 @@ fn character(tokens: &mut Tokens<'_>) -> Result<Option<u8>> {
 
 /// Consumes the next token if its value, quoted or not, is one of `values`.
 fn accept_value(tokens: &mut Tokens<'_>, values: &[&str]) -> bool {
-    let is_match = tokens.peek().is_some_and(|token| values.contains(&token.value().to_lowercase().as_str()));
-    is_match && tokens.next().is_some()
+    let is_match = values.contains(&tokens.peek().value().to_lowercase().as_str());
+    if is_match {
+        tokens.take();
+    }
+    is_match
 }
 
 /// Parses column names, with or without enclosing parentheses.
 pub(crate) fn column_list(tokens: &mut Tokens<'_>) -> Result<Vec<String>> {
     let (is_enclosed, mut names) = (tokens.accept("("), Vec::new());
     while names.is_empty() || names.len() < tollgate_sql::limits::COLUMNS_MAX && tokens.accept(",") {
-        names.push(tokens.value("a column name")?);
+        names.push(take_value(tokens, "a column name")?);
     }
     if is_enclosed {
         tokens.expect(")")?;
@@ -45,11 +48,11 @@ impl CopyOptions {
     pub(crate) fn parse(tokens: &mut Tokens<'_>, is_input: bool) -> Result<CopyOptions> {
         let mut options = CopyOptions::default();
         tokens.accept("with");
-        while tokens.peek().is_some() {
+        while !tokens.at_end() {
             if tokens.accept_any(&["(", ",", ")", "format"]) {
                 continue;
             }
-            match tokens.value("an option")?.as_str() {
+            match take_value(tokens, "an option")?.as_str() {
                 "text" => options.format = CopyFormat::Text,
                 "csv" => options.format = CopyFormat::Csv,
                 "binary" => options.format = CopyFormat::Binary,

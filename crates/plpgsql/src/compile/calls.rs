@@ -1,15 +1,19 @@
 //! Calls of the host's routines: `CALL name(…)`, `PERFORM name(…)` and `SELECT … FROM name(…)`.
 
-use super::{Binding, Compiler, Cursor, Result, Routine, Scope, Token, sql::Text, tokens::top_level};
+use super::{
+    Binding, Compiler, Cursor, Result, Routine, Scope, Token,
+    sql::Text,
+    tokens::{error_at, take_name, top_level},
+};
 use crate::program::{Action, Slot, Sql, Value};
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sql::{Datum, embedded::Expression};
 
 /// Consumes a possibly qualified name and the opening parenthesis of its arguments.
 fn routine_name(cursor: &mut Cursor<'_>) -> Result<String> {
-    let mut parts = vec![cursor.name("a policy name")?];
+    let mut parts = vec![take_name(cursor, "a policy name")?];
     while cursor.accept(".") {
-        parts.push(cursor.name("a policy name")?);
+        parts.push(take_name(cursor, "a policy name")?);
     }
     cursor.expect("(").map(|()| parts.join("."))
 }
@@ -28,7 +32,7 @@ impl Compiler<'_> {
     /// Compiles `name(arguments)`, and returns the slots of its result.
     pub(super) fn call(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Slot>> {
         let (first, name) = (cursor.peek(), routine_name(cursor)?);
-        let routine = (self.resolver)(&name).map_err(|reason| first.error(reason))?;
+        let routine = (self.resolver)(&name).map_err(|reason| error_at(first, reason))?;
         self.invoke(cursor, first, &routine)
     }
 
@@ -53,13 +57,13 @@ impl Compiler<'_> {
                 if name.contains('.')
                     && !["pg_catalog.", "information_schema."].iter().any(|it| name.starts_with(it)) =>
             {
-                return Err(source[0].error(reason));
+                return Err(error_at(source[0], reason));
             }
             Err(reason) => return Ok(Err(Some(reason))),
         };
         let has_alias = cursor.accept("AS") || cursor.rest.len() == 1;
         let label = if has_alias {
-            Some(cursor.name("an alias")?)
+            Some(take_name(cursor, "an alias")?)
         } else {
             name.rsplit('.').next().map(String::from)
         };
@@ -86,25 +90,28 @@ impl Compiler<'_> {
                 cursor.expect(",")?;
             }
             let start = cursor.peek();
-            let position = if cursor.ahead(1).is_any(&["=>", ":="]) {
-                let (name, _) = (cursor.name("a parameter name")?, cursor.take());
+            let position = if cursor.peek_second().is_any(&["=>", ":="]) {
+                let (name, _) = (take_name(cursor, "a parameter name")?, cursor.take());
                 has_names = true;
                 names.clone().position(|known| known.eq_ignore_ascii_case(&name)).ok_or_else(|| {
-                    start.error(format!(
-                        "the policy has no parameter {name}{}",
-                        did_you_mean(&name, names.clone())
-                    ))
+                    error_at(
+                        start,
+                        format!("the policy has no parameter {name}{}", did_you_mean(&name, names.clone())),
+                    )
                 })?
             } else if has_names {
-                return Err(start.error("a positional argument cannot follow a named one"));
+                return Err(error_at(start, "a positional argument cannot follow a named one"));
             } else if count == given.len() {
-                return Err(start.error(format!("too many arguments: the policy takes {count}")));
+                return Err(error_at(start, format!("too many arguments: the policy takes {count}")));
             } else {
                 count
             };
             let parameter = &routine.parameters[position];
             if given[position].replace(self.value_as(cursor, &[","], parameter.sql_type)?).is_some() {
-                return Err(start.error(format!("parameter {} is specified more than once", parameter.name)));
+                return Err(error_at(
+                    start,
+                    format!("parameter {} is specified more than once", parameter.name),
+                ));
             }
             count += 1;
         }
@@ -113,7 +120,7 @@ impl Compiler<'_> {
             None if parameter.has_default => {
                 Ok(Value::new(Expression::literal(Datum::Null), parameter.sql_type))
             }
-            None => Err(first.error(format!("the policy needs an argument for {}", parameter.name))),
+            None => Err(error_at(first, format!("the policy needs an argument for {}", parameter.name))),
         });
         let arguments = arguments.collect::<Result<_>>()?;
         self.emit(first, Action::Call { routine: routine.id, arguments, results: self.scalars.len() });

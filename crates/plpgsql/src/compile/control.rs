@@ -3,6 +3,7 @@
 use super::{
     Binding, Compiler, Cursor, Result, Scope, Token,
     sql::{Text, VERBS},
+    tokens::{error_at, name_of, take_name, take_until},
 };
 use crate::program::{Action, Block, Destination, Flow, Iteration, Slot, Statement, Value};
 use tollgate_sql::{Datum, SqlType, embedded::Expression};
@@ -24,7 +25,10 @@ const UNSUPPORTED: [(&[&str], &str); 5] = [
 
 pub(super) fn reject_unsupported(first: Token<'_>) -> Result<()> {
     let Some((_, remedy)) = UNSUPPORTED.iter().find(|(words, _)| first.is_any(words)) else { return Ok(()) };
-    Err(first.error(format!("{} is not supported in a procedure; {remedy}", first.text.to_ascii_uppercase())))
+    Err(error_at(
+        first,
+        format!("{} is not supported in a procedure; {remedy}", first.text.to_ascii_uppercase()),
+    ))
 }
 
 impl Compiler<'_> {
@@ -41,9 +45,10 @@ impl Compiler<'_> {
     /// Compiles statements up to the keyword that ends or continues the enclosing structure.
     pub(super) fn list(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Statement>> {
         if self.nesting == NESTING_MAX {
-            return Err(cursor
-                .peek()
-                .error(format!("statements can be nested at most {NESTING_MAX} levels deep")));
+            return Err(error_at(
+                cursor.peek(),
+                format!("statements can be nested at most {NESTING_MAX} levels deep"),
+            ));
         }
         let outer = std::mem::take(&mut self.statements);
         self.nesting += 1;
@@ -64,26 +69,30 @@ impl Compiler<'_> {
 
     fn simple_statement(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
         let first = cursor.peek();
-        let action = if cursor.ahead(1).is_any(&[":=", "=", ".", "["]) {
+        let action = if cursor.peek_second().is_any(&[":=", "=", ".", "["]) {
             return self.assignment(cursor);
         } else if first.is_any(&VERBS) {
-            self.sql_statement(cursor.until(&[], "a statement")?)?
+            self.sql_statement(take_until(cursor, &[], "a statement")?)?
         } else if first.is("PERFORM") {
-            Action::Sql(self.query(cursor.until(&[], "a query")?)?, Destination::Discard)
+            Action::Sql(self.query(take_until(cursor, &[], "a query")?)?, Destination::Discard)
         } else if first.is_any(&["EXIT", "CONTINUE"]) {
             self.jump(cursor)?
         } else if cursor.accept("RETURN QUERY") {
             match self.sql_statement(Self::sql_tokens(cursor, &[])?)? {
                 action @ Action::Sql(_, Destination::Caller(_)) => action,
                 _ => {
-                    return Err(first.error("RETURN QUERY needs a statement that returns rows, without INTO"));
+                    return Err(error_at(
+                        first,
+                        "RETURN QUERY needs a statement that returns rows, without INTO",
+                    ));
                 }
             }
         } else if cursor.accept("RETURN") {
             if !cursor.peek().is_any(&[";", "END"]) {
-                return Err(
-                    first.error("RETURN takes no value in a procedure; use an OUT parameter or RETURN QUERY")
-                );
+                return Err(error_at(
+                    first,
+                    "RETURN takes no value in a procedure; use an OUT parameter or RETURN QUERY",
+                ));
             }
             Action::Jump(Flow::Return, None)
         } else if first.is("RAISE") {
@@ -110,14 +119,19 @@ impl Compiler<'_> {
     /// Compiles `EXIT | CONTINUE [label] [WHEN condition]`.
     fn jump(&mut self, cursor: &mut Cursor<'_>) -> Result<Action> {
         let first = cursor.take();
-        let label = (!cursor.peek().is_any(&[";", "WHEN"])).then(|| cursor.name("a label")).transpose()?;
+        let label =
+            (!cursor.peek().is_any(&[";", "WHEN"])).then(|| take_name(cursor, "a label")).transpose()?;
         let depth =
             self.scopes.iter().rposition(|it| if label.is_some() { it.label == label } else { it.is_loop });
         let flow = match (depth, label) {
             (Some(depth), _) if first.is("EXIT") => Flow::Exit(depth),
             (Some(depth), _) if self.scopes[depth].is_loop => Flow::Continue(depth),
-            (_, Some(label)) => return Err(first.error(format!("no enclosing loop has the label {label}"))),
-            (_, None) => return Err(first.error(format!("{} cannot be used outside a loop", first.text))),
+            (_, Some(label)) => {
+                return Err(error_at(first, format!("no enclosing loop has the label {label}")));
+            }
+            (_, None) => {
+                return Err(error_at(first, format!("{} cannot be used outside a loop", first.text)));
+            }
         };
         Ok(Action::Jump(flow, cursor.accept("WHEN").then(|| self.condition(cursor, &[])).transpose()?))
     }
@@ -148,9 +162,9 @@ impl Compiler<'_> {
     }
 
     fn branch_condition(&mut self, cursor: &mut Cursor<'_>, subject: Option<Slot>) -> Result<Value> {
-        let tokens = cursor.until(&["THEN"], "an expression")?;
+        let tokens = take_until(cursor, &["THEN"], "an expression")?;
         if !cursor.accept("THEN") {
-            return Err(tokens[0].error("expected THEN after this condition"));
+            return Err(error_at(tokens[0], "expected THEN after this condition"));
         }
         let Some(subject) = subject else { return self.condition(&mut Cursor::new(tokens), &[]) };
         let mut text = Text::new(tokens[0], "SELECT");
@@ -162,7 +176,7 @@ impl Compiler<'_> {
 
     /// Compiles a block or a loop, with its optional labels.
     fn labeled(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let label = cursor.accept("<<").then(|| cursor.name("a label")).transpose()?;
+        let label = cursor.accept("<<").then(|| take_name(cursor, "a label")).transpose()?;
         label.iter().try_for_each(|_| cursor.expect(">>"))?;
         let (first, depth) = (cursor.peek(), self.scopes.len());
         let is_loop = !first.is_any(&["DECLARE", "BEGIN"]);
@@ -184,7 +198,7 @@ impl Compiler<'_> {
         self.scopes.pop();
         self.emit(first, action);
         cursor.expect(if is_loop { "END LOOP" } else { "END" })?;
-        if cursor.peek().is_name() && Some(cursor.peek().name()) == label {
+        if cursor.peek().is_name() && Some(name_of(cursor.peek())) == label {
             cursor.take();
         }
         Ok(())
@@ -192,18 +206,20 @@ impl Compiler<'_> {
 
     /// Compiles the part of a loop before the keyword LOOP.
     fn iteration(&mut self, cursor: &mut Cursor<'_>) -> Result<Iteration> {
-        let target = cursor.ahead(1);
+        let target = cursor.peek_second();
         if cursor.accept("WHILE") {
             self.condition(cursor, &["LOOP"]).map(Iteration::While)
         } else if cursor.accept("FOREACH") {
             let binding = self.variable(cursor)?;
             cursor.expect("IN ARRAY")?;
             let (first, array) = (cursor.peek(), self.value(cursor, &["LOOP"], SqlType::Text)?);
-            let element = array.sql_type.element().ok_or_else(|| first.error("FOREACH needs an array"))?;
+            let element =
+                array.sql_type.element().ok_or_else(|| error_at(first, "FOREACH needs an array"))?;
             Ok(Iteration::Elements(self.target(target, binding, element)?, array))
         } else if !cursor.accept("FOR") {
             Ok(Iteration::While(Value::new(Expression::literal(Datum::Boolean(true)), SqlType::Boolean)))
-        } else if { *cursor }.until(&["LOOP"], "a variable")?.iter().any(|token| token.is("..")) {
+        } else if take_until(&mut cursor.clone(), &["LOOP"], "a variable")?.iter().any(|token| token.is(".."))
+        {
             self.range(cursor)
         } else {
             let bindings = self.variables(cursor)?;
@@ -215,7 +231,7 @@ impl Compiler<'_> {
 
     /// Compiles `name IN [REVERSE] first .. last [BY step]`.
     fn range(&mut self, cursor: &mut Cursor<'_>) -> Result<Iteration> {
-        let name = cursor.name("a variable name")?;
+        let name = take_name(cursor, "a variable name")?;
         cursor.expect("IN")?;
         let (is_reverse, first) =
             (cursor.accept("REVERSE"), self.value_as(cursor, &[".."], SqlType::Integer)?);

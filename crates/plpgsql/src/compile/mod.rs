@@ -9,15 +9,17 @@ mod variables;
 
 use crate::program::{Action, Program, Slot, SqlParameter, Statement};
 use std::collections::BTreeSet;
-use tokens::{Cursor, Token, tokenize};
+use tokens::{error_at, tokenize};
 use tollgate_schema::{
     catalog::Catalog,
+    lexer::{self, Token},
     plpgsql::{ParameterDecl, ParameterMode, Plpgsql},
 };
 use tollgate_sql::{Column, PlanBudget, SqlError, SqlType};
 use variables::{Binding, DataType, Record, Scalar, Scope};
 
 type Result<T> = std::result::Result<T, SqlError>;
+type Cursor<'a> = lexer::Cursor<'a, SqlError>;
 
 /// A routine of the host that a procedure can call. It returns one row.
 pub struct Routine {
@@ -102,7 +104,7 @@ impl Compiler<'_> {
         let tokens = tokenize(type_name)?;
         // As in PostgreSQL, the length or precision of a parameter's type has no effect.
         let DataType::Scalar(sql_type, _) = self.data_type(&tokens[..tokens.len() - 1])? else {
-            return Err(tokens[0].error("a parameter cannot be a record; declare one for each field"));
+            return Err(error_at(tokens[0], "a parameter cannot be a record; declare one for each field"));
         };
         let slot = self.allocate(name, sql_type, None)?;
         if let Some(default) = default {

@@ -1,6 +1,9 @@
 //! Error handling: RAISE, exception handlers and GET DIAGNOSTICS.
 
-use super::{Compiler, Cursor, Result};
+use super::{
+    Compiler, Cursor, Result,
+    tokens::{error_at, expect_assignment},
+};
 use crate::{
     conditions,
     program::{Action, ERROR_FIELDS, Handler, RAISE_OPTIONS, Raise, Value},
@@ -38,7 +41,8 @@ impl Compiler<'_> {
         const LEVELS: [&str; 6] = ["EXCEPTION", "WARNING", "NOTICE", "INFO", "LOG", "DEBUG"];
         let first = cursor.take();
         if cursor.peek().is(";") {
-            let error = || first.error("RAISE without a message can be used only in an exception handler");
+            let error =
+                || error_at(first, "RAISE without a message can be used only in an exception handler");
             return self.caught.map(|_| Action::Reraise).ok_or_else(error);
         }
         let severity =
@@ -53,9 +57,10 @@ impl Compiler<'_> {
             }
             let (wanted, given) = (raise.format.len() - 1, raise.arguments.len());
             if wanted != given {
-                return Err(
-                    first.error(format!("RAISE needs one argument per %: expected {wanted}, got {given}"))
-                );
+                return Err(error_at(
+                    first,
+                    format!("RAISE needs one argument per %: expected {wanted}, got {given}"),
+                ));
             }
         } else if !cursor.peek().is("USING") {
             let name = Expression::literal(Datum::text(condition(cursor)?.0));
@@ -66,14 +71,19 @@ impl Compiler<'_> {
             let name = cursor.peek();
             let option =
                 cursor.choose(&RAISE_OPTIONS).ok_or_else(|| cursor.expected(&RAISE_OPTIONS.join(" or ")))?;
-            cursor.expect_assignment()?;
-            if name.is("ERRCODE") && cursor.peek().kind == Kind::String && cursor.ahead(1).is_any(&[",", ";"])
+            expect_assignment(cursor)?;
+            if name.is("ERRCODE")
+                && cursor.peek().kind == Kind::String
+                && cursor.peek_second().is_any(&[",", ";"])
             {
-                condition(&mut { *cursor })?;
+                condition(&mut cursor.clone())?;
             }
             let earlier = raise.options[option].replace(self.value(cursor, &[","], SqlType::Text)?);
             if earlier.is_some() || name.is("MESSAGE") && !raise.format.is_empty() {
-                return Err(name.error(format!("the {} of RAISE is specified twice", RAISE_OPTIONS[option])));
+                return Err(error_at(
+                    name,
+                    format!("the {} of RAISE is specified twice", RAISE_OPTIONS[option]),
+                ));
             }
         }
         Ok(Action::Raise(raise))
@@ -108,14 +118,14 @@ impl Compiler<'_> {
         let (items, first_slot) = match (cursor.peek(), cursor.choose(&["STACKED", "CURRENT"]), self.caught) {
             (_, Some(0), Some(slot)) => (&ERROR_FIELDS[..], slot),
             (word, Some(0), None) => {
-                return Err(word.error("STACKED can be used only in an exception handler"));
+                return Err(error_at(word, "STACKED can be used only in an exception handler"));
             }
             _ => (&["ROW_COUNT"][..], self.program.row_count),
         };
         cursor.expect("DIAGNOSTICS")?;
         loop {
             let (first, binding) = (cursor.peek(), self.variable(cursor)?);
-            cursor.expect_assignment()?;
+            expect_assignment(cursor)?;
             let item = cursor.choose(items).ok_or_else(|| cursor.expected(&items.join(" or ")))?;
             self.assign_slot(first, binding, first_slot + item)?;
             if !cursor.accept(",") {

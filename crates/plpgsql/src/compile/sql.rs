@@ -1,7 +1,11 @@
 //! Embedded SQL. The compiler copies its tokens into a statement for the planner, lists the variables that
 //! they may refer to, and maps the planner's error positions back to the source.
 
-use super::{Binding, Compiler, Cursor, Result, Token, tokens::top_level, variables::casts};
+use super::{
+    Binding, Compiler, Cursor, Result, Token,
+    tokens::{error_at, locate, name_of, take_until, top_level},
+    variables::casts,
+};
 use crate::program::{Action, Destination, Guard, Slot, Source, Sql, Value};
 use tollgate_schema::{
     ddl::Position,
@@ -101,14 +105,19 @@ impl Compiler<'_> {
             let name = &all[..all.len() - cursor.rest.len()];
             match (binding, name) {
                 (None, _) if first.kind == Kind::Parameter && first.text.starts_with('$') => {
-                    return Err(first.error(format!("there is no parameter {:.40}", first.text)));
+                    return Err(error_at(*first, format!("there is no parameter {:.40}", first.text)));
                 }
                 (None, _) => _ = text.copy(&[cursor.take()]),
                 (Some(Binding::Scalar(slot)), _) if first.kind == Kind::Parameter => {
                     self.write_slot(text, slot)?
                 }
                 (Some(Binding::Scalar(slot)), [last] | [_, _, last]) => {
-                    self.expose(text.copy(name), slot, (name.len() > 1).then(|| first.name()), last.name())?;
+                    self.expose(
+                        text.copy(name),
+                        slot,
+                        (name.len() > 1).then(|| name_of(*first)),
+                        name_of(*last),
+                    )?;
                 }
                 (Some(Binding::Scalar(slot)), _) => self.write_fields(text, &[slot], "")?,
                 (Some(Binding::Record(record)), _) => self.write_record(text, record, name, cursor)?,
@@ -183,7 +192,7 @@ impl Compiler<'_> {
         ends: &[&str],
         preferred: SqlType,
     ) -> Result<Value> {
-        let tokens = cursor.until(ends, "an expression")?;
+        let tokens = take_until(cursor, ends, "an expression")?;
         // Without parentheses, the word after a missing semicolon would be read as a column alias.
         let is_query =
             top_level(tokens).any(|at| at > 0 && tokens[at].is("FROM") && !tokens[at - 1].is("DISTINCT"));
@@ -206,7 +215,7 @@ impl Compiler<'_> {
     pub(super) fn value_as(&mut self, cursor: &mut Cursor<'_>, ends: &[&str], to: SqlType) -> Result<Value> {
         let (first, value) = (cursor.peek(), self.value(cursor, ends, to)?);
         Ok(Value {
-            casts: casts(value.sql_type, to).map_err(|error| first.locate(error))?,
+            casts: casts(value.sql_type, to).map_err(|error| locate(first, error))?,
             sql_type: to,
             ..value
         })
@@ -215,9 +224,10 @@ impl Compiler<'_> {
     pub(super) fn condition(&mut self, cursor: &mut Cursor<'_>, ends: &[&str]) -> Result<Value> {
         match (cursor.peek(), self.value(cursor, ends, SqlType::Boolean)?) {
             (_, value) if value.sql_type == SqlType::Boolean => Ok(value),
-            (first, value) => {
-                Err(first.error(format!("expected a condition, found {}", value.sql_type.postgres_name())))
-            }
+            (first, value) => Err(error_at(
+                first,
+                format!("expected a condition, found {}", value.sql_type.postgres_name()),
+            )),
         }
     }
 
@@ -225,7 +235,7 @@ impl Compiler<'_> {
     pub(super) fn sql_tokens<'t>(cursor: &mut Cursor<'t>, ends: &[&str]) -> Result<&'t [Token<'t>]> {
         super::control::reject_unsupported(cursor.peek())?;
         if cursor.peek().is_any(&VERBS) {
-            cursor.until(ends, "a query")
+            take_until(cursor, ends, "a query")
         } else {
             Err(cursor.expected("a query"))
         }

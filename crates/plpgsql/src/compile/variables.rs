@@ -1,6 +1,10 @@
 //! Declarations, name resolution and assignment.
 
-use super::{Compiler, Cursor, Result, Token, sql::Text};
+use super::{
+    Compiler, Cursor, Result, Token,
+    sql::Text,
+    tokens::{error_at, expect_assignment, locate, name_of, take_name, take_until},
+};
 use crate::program::{Action, Guard, Row, Slot, Target, Value};
 use tollgate_schema::{lexer::Kind, suggest::did_you_mean};
 use tollgate_sql::{
@@ -125,15 +129,15 @@ impl Compiler<'_> {
 
     /// Consumes `[label.]variable[.field]`. Consumes nothing if the next tokens do not name a variable.
     pub(super) fn reference(&self, cursor: &mut Cursor<'_>) -> Result<Option<Binding>> {
-        let has_member = |cursor: &Cursor<'_>| cursor.peek().is(".") && cursor.ahead(1).is_name();
-        let mut ahead = *cursor;
+        let has_member = |cursor: &Cursor<'_>| cursor.peek().is(".") && cursor.peek_second().is_name();
+        let mut ahead = cursor.clone();
         let first = ahead.take();
         if !first.is_name() && first.kind != Kind::Parameter {
             return Ok(None);
         }
-        let mut binding = self.find(None, &first.name())?;
+        let mut binding = self.find(None, &name_of(first))?;
         if !matches!(binding, Some(Binding::Record(_))) && ahead.accept(".") {
-            binding = self.find(Some(&first.name()), &ahead.take().name())?;
+            binding = self.find(Some(&name_of(first)), &name_of(ahead.take()))?;
         }
         if let (Some(Binding::Record(record)), true) = (binding, has_member(&ahead)) {
             ahead.take();
@@ -147,17 +151,17 @@ impl Compiler<'_> {
         let Record { name, fields, known, .. } = &self.records[record];
         if fields.is_empty() {
             let remedy = "assign it earlier in the text, or declare it with %ROWTYPE";
-            return Err(at.error(format!("record {name} is not assigned yet; {remedy}")));
+            return Err(error_at(at, format!("record {name} is not assigned yet; {remedy}")));
         }
         self.budget.spend(fields.len() + known.len()).map(|()| &fields[..])
     }
 
     fn field(&self, record: usize, token: Token<'_>) -> Result<Slot> {
-        let (Record { name, known, .. }, field) = (&self.records[record], token.name());
+        let (Record { name, known, .. }, field) = (&self.records[record], name_of(token));
         let slots = self.fields(record, token)?.iter().chain(known.iter().rev());
         slots.clone().copied().find(|slot| self.scalars[*slot].name == field).ok_or_else(|| {
             let hint = did_you_mean(&field, slots.map(|slot| self.scalars[*slot].name.as_str()));
-            token.error(format!("record {name} has no field {field}{hint}"))
+            error_at(token, format!("record {name} has no field {field}{hint}"))
         })
     }
 
@@ -166,11 +170,10 @@ impl Compiler<'_> {
         self.reference(cursor)?.ok_or_else(|| match cursor.peek() {
             token if token.is_name() => {
                 let names = self.scopes.iter().flat_map(|scope| &scope.names).map(|(name, _)| name.as_str());
-                token.error(format!(
-                    "{} is not a known variable{}",
-                    token.text,
-                    did_you_mean(token.text, names)
-                ))
+                error_at(
+                    token,
+                    format!("{} is not a known variable{}", token.text, did_you_mean(token.text, names)),
+                )
             }
             _ => cursor.expected("a variable"),
         })
@@ -202,7 +205,7 @@ impl Compiler<'_> {
                     (Ok(Binding::Scalar(slot)), _) => {
                         Ok(DataType::Scalar(self.scalars[slot].sql_type, self.scalars[slot].modifier))
                     }
-                    (Ok(Binding::Record(_)), _) => Err(word.error("%TYPE of a record is not supported")),
+                    (Ok(Binding::Record(_)), _) => Err(error_at(*word, "%TYPE of a record is not supported")),
                     (Err(_), [table @ .., dot, column]) if dot.is(".") && column.is_name() => {
                         columns(&[*column], table)
                             .map(|it| DataType::Scalar(it[0].sql_type, modifier(&it[0])))
@@ -211,7 +214,7 @@ impl Compiler<'_> {
                 }
             }
             _ if tokens.iter().any(|token| token.is_any(&["CURSOR", "REFCURSOR"])) => {
-                Err(tokens[0].error("cursors are not supported; use FOR … IN query LOOP or RETURN QUERY"))
+                Err(error_at(tokens[0], "cursors are not supported; use FOR … IN query LOOP or RETURN QUERY"))
             }
             _ => match postgres::parse_type(Text::new(tokens[0], "").copy(tokens).as_str().trim()) {
                 Ok((sql_type, modifier)) => Ok(DataType::Scalar(sql_type, modifier)),
@@ -221,7 +224,7 @@ impl Compiler<'_> {
                 {
                     Ok(DataType::Row(row))
                 }
-                Err(error) => Err(tokens[0].locate(error)),
+                Err(error) => Err(locate(tokens[0], error)),
             },
         }
     }
@@ -229,22 +232,23 @@ impl Compiler<'_> {
     /// Compiles `name [CONSTANT] type [NOT NULL] [:= value]` or `name ALIAS FOR variable`.
     pub(super) fn declaration(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
         let (first, name, start) =
-            (cursor.peek(), cursor.name("a variable name or BEGIN")?, self.scalars.len());
+            (cursor.peek(), take_name(cursor, "a variable name or BEGIN")?, self.scalars.len());
         if self.scopes.last().is_some_and(|scope| scope.names.iter().any(|(known, _)| *known == name)) {
-            return Err(first.error(format!("variable {name} is declared more than once")));
+            return Err(error_at(first, format!("variable {name} is declared more than once")));
         }
         if cursor.accept("ALIAS FOR") {
             return self.variable(cursor).map(|binding| self.bind(name, binding));
         }
         let is_constant = cursor.accept("CONSTANT");
-        let data_type = self.data_type(cursor.until(&["NOT", "DEFAULT", ":=", "=", "BEGIN"], "a type")?)?;
+        let data_type =
+            self.data_type(take_until(cursor, &["NOT", "DEFAULT", ":=", "=", "BEGIN"], "a type")?)?;
         let is_not_null = cursor.accept("NOT NULL");
         let binding = match data_type {
             DataType::Scalar(sql_type, modifier) => {
                 Binding::Scalar(self.allocate(&name, sql_type, modifier)?)
             }
             _ if is_constant || is_not_null => {
-                return Err(first.error("a record cannot be CONSTANT or NOT NULL"));
+                return Err(error_at(first, "a record cannot be CONSTANT or NOT NULL"));
             }
             DataType::Row(columns) => self.record(&name, &columns)?,
             DataType::Record => self.record(&name, &[])?,
@@ -253,7 +257,7 @@ impl Compiler<'_> {
         if cursor.choose(&["DEFAULT", ":=", "="]).is_some() {
             self.assign(cursor, first, binding)?;
         } else if is_not_null {
-            return Err(first.error(format!("variable {name} is NOT NULL, so it needs a default value")));
+            return Err(error_at(first, format!("variable {name} is NOT NULL, so it needs a default value")));
         } else if self.scopes.iter().any(|scope| scope.is_loop) {
             self.emit(first, Action::Clear(start..self.scalars.len()));
         }
@@ -280,14 +284,14 @@ impl Compiler<'_> {
             && cursor.accept("[")
         {
             let index = self.value_as(cursor, &["]"], SqlType::Integer)?;
-            cursor.expect("]").and_then(|()| cursor.expect_assignment())?;
+            cursor.expect("]").and_then(|()| expect_assignment(cursor))?;
             let value = self.value_as(cursor, &[], element)?;
             let mut array = self.target(first, binding, self.scalars[slot].sql_type)?;
             array.modifier = array.modifier.map(|(modifier, _)| (modifier, element));
             self.emit(first, Action::AssignElement { array, index, value });
             return Ok(());
         }
-        cursor.expect_assignment()?;
+        expect_assignment(cursor)?;
         self.assign(cursor, first, binding)
     }
 
@@ -308,7 +312,7 @@ impl Compiler<'_> {
                     Some(Binding::Record(source)) => self.fields(source, first)?.to_vec(),
                     None if cursor.peek().is_name() && !cursor.peek().is("ROW") => self.call(cursor)?,
                     _ => {
-                        return Err(first.error("expected a record; use SELECT … INTO to assign values"));
+                        return Err(error_at(first, "expected a record; use SELECT … INTO to assign values"));
                     }
                 };
                 return self.assign_slots(first, &[binding], &slots);
@@ -337,21 +341,21 @@ impl Compiler<'_> {
     /// Checks that a value of type `from` can be assigned to a variable.
     pub(super) fn target(&mut self, at: Token<'_>, binding: Binding, from: SqlType) -> Result<Target> {
         let Binding::Scalar(slot) = binding else {
-            return Err(at.error("expected a variable, found a record"));
+            return Err(error_at(at, "expected a variable, found a record"));
         };
         let scalar = &mut self.scalars[slot];
         if scalar.is_constant {
-            return Err(at.error(format!("variable {} is declared CONSTANT", scalar.name)));
+            return Err(error_at(at, format!("variable {} is declared CONSTANT", scalar.name)));
         }
         scalar.is_assigned = true;
         let casts = casts(from, scalar.sql_type);
-        Ok(scalar.target(slot, casts.map_err(|error| at.error(format!("{}: {error}", scalar.name)))?))
+        Ok(scalar.target(slot, casts.map_err(|error| error_at(at, format!("{}: {error}", scalar.name)))?))
     }
 
     /// Checks that a row can be assigned to a record or a list of variables.
     pub(super) fn row(&mut self, at: Token<'_>, bindings: &[Binding], columns: &[Column]) -> Result<Row> {
         if columns.is_empty() {
-            return Err(at.error("the statement returns no rows; add RETURNING"));
+            return Err(error_at(at, "the statement returns no rows; add RETURNING"));
         }
         self.budget.hold(columns.len() * size_of::<Target>())?;
         let (mut bindings, mut shape) = (bindings.to_vec(), None);
@@ -364,9 +368,10 @@ impl Compiler<'_> {
         }
         if bindings.len() != columns.len() {
             let (columns, targets) = (columns.len(), bindings.len());
-            return Err(
-                at.error(format!("the number of columns ({columns}) and of targets ({targets}) differ"))
-            );
+            return Err(error_at(
+                at,
+                format!("the number of columns ({columns}) and of targets ({targets}) differ"),
+            ));
         }
         let targets = bindings.into_iter().zip(columns).map(|(binding, column)| {
             let target = self.target(at, binding, column.sql_type)?;

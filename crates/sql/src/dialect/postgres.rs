@@ -70,7 +70,7 @@ pub(crate) fn decode<'t>(
         _ => {}
     }
     lexer.seek(lexeme.end());
-    Ok(Some(match lexeme.decode()? {
+    Ok(Some(match super::parser_token(lexeme)? {
         Token::Word(word) if is_name(word.keyword, previous, lexer) => {
             Token::Word(Word { keyword: K::NoKeyword, ..word })
         }

@@ -2,18 +2,20 @@
 //! queries.
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use sqlparser::tokenizer::Token;
 
 use super::{
     super::{
         DdlError, DdlErrorKind, DdlWarning, Dialect,
         render::table_text,
         statement::{CreateQueryView, CreateView, Name, Statement},
-        tokens::{is_word, tokenize},
+        tokens::upper_name,
     },
     Builder,
 };
-use crate::catalog::{INTERNAL_PREFIX, QueryView, TableDef};
+use crate::{
+    catalog::{INTERNAL_PREFIX, QueryView, TableDef},
+    lexer::Lexer,
+};
 
 /// The result of `CREATE VIEW`: a materialized view or a virtual view.
 pub(in super::super) enum AnyView {
@@ -167,25 +169,23 @@ fn sources_of(sql: &str) -> Vec<String> {
         From,
     }
     let (mut sources, mut outer, mut clause, mut is_source) = (Vec::new(), Vec::new(), Clause::None, false);
-    for token in tokenize(sql) {
+    for token in Lexer::new(sql) {
         let was_source = std::mem::take(&mut is_source);
-        match &token {
-            Token::LParen => {
+        match token.text {
+            "(" => {
                 outer.push(clause);
                 (clause, is_source) = (if was_source { Clause::From } else { Clause::None }, was_source);
             }
-            Token::RParen => clause = outer.pop().unwrap_or(Clause::None),
-            _ if is_word(&token, "SELECT") => clause = Clause::Select,
+            ")" => clause = outer.pop().unwrap_or(Clause::None),
+            _ if token.is("SELECT") => clause = Clause::Select,
             _ if clause == Clause::None => {}
-            _ if is_word(&token, "FROM") || is_word(&token, "JOIN") => {
-                (clause, is_source) = (Clause::From, true)
-            }
-            _ if ENDS.iter().any(|word| is_word(&token, word)) => clause = Clause::Select,
-            Token::Period if sources.last().is_some_and(|schema| schema == "PUBLIC") => {
+            _ if token.is("FROM") || token.is("JOIN") => (clause, is_source) = (Clause::From, true),
+            _ if token.is_any(&ENDS) => clause = Clause::Select,
+            "." if sources.last().is_some_and(|schema| schema == "PUBLIC") => {
                 is_source = sources.pop().is_some();
             }
-            Token::Comma => is_source = clause == Clause::From,
-            Token::Word(word) if was_source => sources.push(word.value.to_ascii_uppercase()),
+            "," => is_source = clause == Clause::From,
+            _ if was_source => sources.extend(upper_name(&token)),
             _ => {}
         }
     }

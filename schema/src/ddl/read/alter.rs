@@ -11,24 +11,24 @@ use super::{
 
 /// Parses `TABLE t {ADD | DROP | ALTER | SET} … [CASCADE]` after `ALTER`.
 pub(super) fn alter_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    if !tokens.accept_word("TABLE") {
+    if !tokens.accept("TABLE") {
         return Err(tokens.expected("TABLE or TASK"));
     }
     let name = tokens.name("a table name")?;
     let change = change(tokens)?;
-    Ok(Statement::AlterTable(AlterTable { name, change, cascade: tokens.accept_word("CASCADE") }))
+    Ok(Statement::AlterTable(AlterTable { name, change, cascade: tokens.accept("CASCADE") }))
 }
 
 pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
-    Ok(if tokens.accept_word("ADD") {
+    Ok(if tokens.accept("ADD") {
         add(tokens)?
-    } else if tokens.accept_word("DROP") {
+    } else if tokens.accept("DROP") {
         drop(tokens)?
-    } else if tokens.accept_word("ALTER") {
+    } else if tokens.accept("ALTER") {
         alter(tokens)?
-    } else if tokens.accept_word("SET") {
-        let tiered = !tokens.accept_word("NOT");
-        tokens.expect_word("TIERED")?;
+    } else if tokens.accept("SET") {
+        let tiered = !tokens.accept("NOT");
+        tokens.expect("TIERED")?;
         TableChange::SetTiered(tiered)
     } else {
         return Err(tokens.expected("ADD, DROP, ALTER or SET"));
@@ -37,10 +37,10 @@ pub(super) fn change(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
 
 /// Parses `[COLUMN] column [BEFORE column]`, a constraint, or `USING TTL …`.
 fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
-    if tokens.peek_words("USING", "TTL") {
+    if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
-    if !tokens.accept_word("COLUMN") && table::begins_constraint(tokens) {
+    if !tokens.accept("COLUMN") && table::begins_constraint(tokens) {
         let mut constraints = Constraints::default();
         table::constraint(tokens, &mut constraints)?;
         return Ok(TableChange::AddConstraints(constraints));
@@ -51,33 +51,33 @@ fn add(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
 pub(super) fn add_column(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
     let mut constraints = Constraints::default();
     let column = columns::column(tokens, &mut constraints)?;
-    let before = if tokens.accept_word("BEFORE") { Some(tokens.name("a column name")?) } else { None };
+    let before = if tokens.accept("BEFORE") { Some(tokens.name("a column name")?) } else { None };
     Ok(TableChange::AddColumn { column, constraints, before })
 }
 
 /// Parses `[COLUMN] column`, `CONSTRAINT name`, `PRIMARY KEY` or `TTL`.
 fn drop(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
-    if tokens.accept_word("CONSTRAINT") {
+    if tokens.accept("CONSTRAINT") {
         return Ok(TableChange::DropConstraint(Some(tokens.name("a constraint name")?)));
     }
-    if tokens.accept_word("PRIMARY") {
-        tokens.expect_word("KEY")?;
+    if tokens.accept("PRIMARY") {
+        tokens.expect("KEY")?;
         return Ok(TableChange::DropConstraint(None));
     }
-    if tokens.accept_word("TTL") {
+    if tokens.accept("TTL") {
         return Ok(TableChange::SetTtl(None));
     }
-    tokens.accept_word("COLUMN");
+    tokens.accept("COLUMN");
     Ok(TableChange::DropColumn(tokens.name("a column name")?))
 }
 
 /// Parses `[COLUMN] column` followed by a new definition or `SET …`, or parses `USING TTL …`.
 fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
-    if tokens.peek_words("USING", "TTL") {
+    if tokens.is_next("USING TTL") {
         return ttl(tokens);
     }
-    tokens.accept_word("COLUMN");
-    if !tokens.peek_second_word("SET") {
+    tokens.accept("COLUMN");
+    if !tokens.peek_second().is("SET") {
         let mut constraints = Constraints::default();
         let column = columns::column(tokens, &mut constraints)?;
         if constraints != Constraints::default() {
@@ -87,20 +87,20 @@ fn alter(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
         return Ok(TableChange::AlterColumn(column));
     }
     let column = tokens.name("a column name")?;
-    tokens.skip();
-    if tokens.accept_word("DEFAULT") {
-        let default = if tokens.accept_word("NULL") { None } else { Some(columns::default(tokens)?) };
+    tokens.take();
+    if tokens.accept("DEFAULT") {
+        let default = if tokens.accept("NULL") { None } else { Some(columns::default(tokens)?) };
         return Ok(TableChange::SetDefault { column, default });
     }
-    let is_enabled = !tokens.accept_word("NOT");
-    if tokens.accept_word("PERSONAL") {
+    let is_enabled = !tokens.accept("NOT");
+    if tokens.accept("PERSONAL") {
         return Ok(TableChange::SetPersonal { column, personal: is_enabled });
     }
-    tokens.expect_word("NULL")?;
+    tokens.expect("NULL")?;
     Ok(TableChange::SetNullable { column, nullable: is_enabled })
 }
 
 fn ttl(tokens: &mut Tokens<'_>) -> Result<TableChange, DdlError> {
-    tokens.expect_word("USING")?;
+    tokens.expect("USING")?;
     table::ttl(tokens).map(|clause| TableChange::SetTtl(Some(clause)))
 }

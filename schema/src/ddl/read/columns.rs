@@ -1,14 +1,13 @@
 //! Parses column definitions, types and literals.
 
-use sqlparser::tokenizer::Token;
-
 use super::super::{
     DdlError, DdlErrorKind,
     statement::{Check, Column, Constraints, Default, Key, KeyKind, Literal, LiteralKind, Name},
-    tokens::Tokens,
+    tokens::{Tokens, upper_name},
 };
 use super::postgres_types;
 use crate::{
+    lexer::Kind,
     types::{TEXT, Type, VALUE_BYTES_MAX, VARCHAR_CHARACTERS_MAX, VARCHAR_DEFAULT},
     value::decode_hex,
 };
@@ -32,32 +31,31 @@ pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> 
     loop {
         let at = tokens.at();
         let name = constraint_name(tokens)?;
-        if tokens.accept_word("NOT") {
-            tokens.expect_word("NULL")?;
+        if tokens.accept("NOT") {
+            tokens.expect("NULL")?;
             column.nullable = false;
-        } else if tokens.accept_word("NULL") {
+        } else if tokens.accept("NULL") {
             column.nullable = true;
-        } else if tokens.accept_word("DEFAULT") {
+        } else if tokens.accept("DEFAULT") {
             column.default = Some(default(tokens)?);
-        } else if tokens.accept_word("HIDDEN") {
+        } else if tokens.accept("HIDDEN") {
             column.hidden = true;
-        } else if tokens.accept_word("PERSONAL") {
+        } else if tokens.accept("PERSONAL") {
             column.personal = true;
-        } else if tokens.accept_word("ADDED") {
+        } else if tokens.accept("ADDED") {
             column.added = u16::try_from(tokens.number("a number")?).unwrap_or(u16::MAX);
         } else if let Some(kind) = key_kind(tokens)? {
             let (nulls_distinct, columns) = (nulls_distinct(tokens, kind), vec![column.name.clone()]);
             constraints.keys.push(Key { kind, nulls_distinct, dialect: tokens.dialect, name, columns, at });
         } else if let Some(check) = check(tokens, name, &[&CLAUSES[..], &AFTER_CHECK].concat()) {
             constraints.checks.push(check);
-        } else if tokens.peek_word("REFERENCES") || tokens.peek_word("CHECK") {
+        } else if tokens.is_next("REFERENCES") || tokens.is_next("CHECK") {
             skip_constraint(tokens, &[&CLAUSES[..], &["CHECK"]].concat());
-        } else if ["GENERATED", "IDENTITY", "COLLATE", "DEFERRABLE"].iter().any(|word| tokens.peek_word(word))
-        {
+        } else if tokens.peek().is_any(&["GENERATED", "IDENTITY", "COLLATE", "DEFERRABLE"]) {
             return Err(tokens.unsupported(&tokens.found()));
-        } else if matches!(tokens.peek(), Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
-            || tokens.peek_word("BEFORE")
-            || tokens.peek_word("CASCADE")
+        } else if matches!(tokens.peek().text, "," | ")" | ";" | "")
+            || tokens.is_next("BEFORE")
+            || tokens.is_next("CASCADE")
         {
             return Ok(column);
         } else {
@@ -71,33 +69,33 @@ const AFTER_CHECK: [&str; 6] = ["NULL", "CHECK", "CONSTRAINT", "REFERENCES", "BE
 
 /// Parses an optional `CONSTRAINT name`.
 pub(super) fn constraint_name(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
-    tokens.accept_word("CONSTRAINT").then(|| tokens.name("a constraint name")).transpose()
+    tokens.accept("CONSTRAINT").then(|| tokens.name("a constraint name")).transpose()
 }
 
 /// Parses an optional `NULLS [NOT] DISTINCT`. The default depends on the dialect.
 pub(super) fn nulls_distinct(tokens: &mut Tokens<'_>, kind: KeyKind) -> bool {
     kind != KeyKind::Primary
-        && !tokens.accept_words(&["NULLS", "NOT", "DISTINCT"])
-        && (tokens.accept_words(&["NULLS", "DISTINCT"]) || tokens.is_postgresql())
+        && !tokens.accept("NULLS NOT DISTINCT")
+        && (tokens.accept("NULLS DISTINCT") || tokens.is_postgresql())
 }
 
 /// Parses `CHECK (condition)`. Consumes nothing if it is followed by a keyword that is not in `followers`,
 /// such as the unsupported `NOT VALID`.
 pub(super) fn check(tokens: &mut Tokens<'_>, name: Option<Name>, followers: &[&str]) -> Option<Check> {
-    if !tokens.peek_word("CHECK") || *tokens.peek_second() != Token::LParen {
+    if !tokens.is_next("CHECK") || !tokens.peek_second().is("(") {
         return None;
     }
     let (at, mark, mut depth) = (tokens.at(), tokens.mark(), 1_usize);
     let length = tokens.statement().skip(2).position(|token| {
-        depth = depth + usize::from(*token == Token::LParen) - usize::from(*token == Token::RParen);
+        depth = depth + usize::from(token.is("(")) - usize::from(token.is(")"));
         depth == 0
     })?;
     tokens.rewind(mark + 2);
     let start = tokens.start_byte();
     tokens.rewind(mark + 2 + length);
     let sql = tokens.text_from(start).to_owned();
-    tokens.skip();
-    if matches!(tokens.peek(), Token::Word(_)) && !followers.iter().any(|word| tokens.peek_word(word)) {
+    tokens.take();
+    if tokens.peek().is_name() && !tokens.peek().is_any(followers) {
         tokens.rewind(mark);
         return None;
     }
@@ -110,13 +108,13 @@ pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
     tokens.warn(tokens.at(), message);
     let mut depth = 0_usize;
     loop {
-        tokens.skip();
-        match tokens.peek() {
-            Token::SemiColon | Token::EOF => return,
-            Token::Comma | Token::RParen if depth == 0 => return,
-            Token::LParen => depth += 1,
-            Token::RParen => depth -= 1,
-            _ if depth == 0 && ends.iter().any(|word| tokens.peek_word(word)) => return,
+        tokens.take();
+        match tokens.peek().text {
+            ";" | "" => return,
+            "," | ")" if depth == 0 => return,
+            "(" => depth += 1,
+            ")" => depth -= 1,
+            _ if depth == 0 && tokens.peek().is_any(ends) => return,
             _ => {}
         }
     }
@@ -125,11 +123,11 @@ pub(super) fn skip_constraint(tokens: &mut Tokens<'_>, ends: &[&str]) {
 /// Parses a geography type. Points and polygons are stored as VARCHAR in their text form.
 fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     let message = format!("{} is stored as VARCHAR: geospatial functions are not supported", tokens.found());
-    let max = if tokens.peek_word("GEOGRAPHY") { 32_768 } else { 128 };
+    let max = if tokens.is_next("GEOGRAPHY") { 32_768 } else { 128 };
     tokens.warn(tokens.at(), message);
-    tokens.skip();
-    let declared = (*tokens.peek() == Token::LParen)
-        .then(|| tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX)));
+    tokens.take();
+    let declared =
+        (tokens.is_next("(")).then(|| tokens.parenthesized_list(|tokens| length(tokens, VALUE_BYTES_MAX)));
     Ok(Type::Varchar {
         max: declared.transpose()?.map_or(max, |lengths| lengths[0].max(max)),
         in_bytes: true,
@@ -138,12 +136,12 @@ fn geography(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 
 /// Parses an optional `PRIMARY KEY`, `UNIQUE` or `ASSUMEUNIQUE`.
 pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlError> {
-    if tokens.accept_word("PRIMARY") {
-        tokens.expect_word("KEY")?;
+    if tokens.accept("PRIMARY") {
+        tokens.expect("KEY")?;
         Ok(Some(KeyKind::Primary))
-    } else if tokens.accept_word("UNIQUE") {
+    } else if tokens.accept("UNIQUE") {
         Ok(Some(KeyKind::Unique))
-    } else if tokens.accept_word("ASSUMEUNIQUE") {
+    } else if tokens.accept("ASSUMEUNIQUE") {
         Ok(Some(KeyKind::AssumeUnique))
     } else {
         Ok(None)
@@ -153,16 +151,16 @@ pub(super) fn key_kind(tokens: &mut Tokens<'_>) -> Result<Option<KeyKind>, DdlEr
 pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
     const TYPES: &str = "a type (TINYINT, SMALLINT, INTEGER, BIGINT, FLOAT, DECIMAL, VARCHAR, TEXT, \
          VARBINARY, TIMESTAMP, BOOLEAN or UUID)";
-    if tokens.peek_word("GEOGRAPHY") || tokens.peek_word("GEOGRAPHY_POINT") {
+    if tokens.is_next("GEOGRAPHY") || tokens.is_next("GEOGRAPHY_POINT") {
         return geography(tokens);
     }
-    if tokens.peek_word("DATE") {
+    if tokens.is_next("DATE") {
         return Err(tokens.unsupported(&format!("the type {}", tokens.found())));
     }
-    let Token::Word(word) = tokens.peek() else {
+    let Some(name) = upper_name(&tokens.peek()) else {
         return Err(tokens.expected(TYPES));
     };
-    let plain = match word.value.to_ascii_uppercase().as_str() {
+    let plain = match name.as_str() {
         "TINYINT" => Type::TinyInt,
         "SMALLINT" | "INT2" => Type::SmallInt,
         "INTEGER" | "INT" | "INT4" => Type::Integer,
@@ -181,27 +179,27 @@ pub(super) fn column_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
         "MONEY" => return Err(unsupported_type(tokens, "DECIMAL")),
         _ => return Err(tokens.expected(TYPES)),
     };
-    tokens.skip();
+    tokens.take();
     if plain == Type::Timestamp {
         skip_precision(tokens)?;
-        if tokens.accept_word("WITH") || tokens.accept_word("WITHOUT") {
-            ["TIME", "ZONE"].iter().try_for_each(|word| tokens.expect_word(word))?;
+        if tokens.accept("WITH") || tokens.accept("WITHOUT") {
+            ["TIME", "ZONE"].iter().try_for_each(|word| tokens.expect(word))?;
         }
     } else if plain == Type::Float {
-        tokens.accept_word("PRECISION");
+        tokens.accept("PRECISION");
         skip_precision(tokens)?;
     } else if plain == VARCHAR_DEFAULT {
-        tokens.accept_word("VARYING");
+        tokens.accept("VARYING");
     }
-    if *tokens.peek() != Token::LParen {
+    if !tokens.is_next("(") {
         return Ok(plain);
     }
     match plain {
         Type::Varchar { .. } => varchar_length(tokens),
         Type::Varbinary { .. } => {
-            tokens.skip();
+            tokens.take();
             let max = length(tokens, VALUE_BYTES_MAX)?;
-            tokens.expect(&Token::RParen)?;
+            tokens.expect(")")?;
             Ok(Type::Varbinary { max })
         }
         Type::Decimal => decimal_precision(tokens),
@@ -216,19 +214,19 @@ fn unsupported_type(tokens: &Tokens<'_>, alternative: &str) -> DdlError {
 
 /// Skips the optional precision of a FLOAT or TIMESTAMP. Values always have the maximum precision.
 fn skip_precision(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
-    if tokens.accept(&Token::LParen) {
+    if tokens.accept("(") {
         tokens.number("a precision")?;
-        tokens.expect(&Token::RParen)?;
+        tokens.expect(")")?;
     }
     Ok(())
 }
 
 fn varchar_length(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
-    tokens.expect(&Token::LParen)?;
+    tokens.expect("(")?;
     let at = tokens.at();
     let max = length(tokens, VALUE_BYTES_MAX)?;
-    let in_bytes = tokens.accept_word("BYTES");
-    if !tokens.accept(&Token::RParen) {
+    let in_bytes = tokens.accept("BYTES");
+    if !tokens.accept(")") {
         return Err(tokens.expected(if in_bytes { "`)`" } else { "BYTES or `)`" }));
     }
     if max > VARCHAR_CHARACTERS_MAX && !in_bytes {
@@ -252,11 +250,11 @@ fn length(tokens: &mut Tokens<'_>, max: u32) -> Result<u32, DdlError> {
 }
 
 fn decimal_precision(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
-    tokens.expect(&Token::LParen)?;
+    tokens.expect("(")?;
     let at = tokens.at();
     let precision = tokens.number("38")?;
-    let scale = if tokens.accept(&Token::Comma) { tokens.number("12")? } else { 0 };
-    tokens.expect(&Token::RParen)?;
+    let scale = if tokens.accept(",") { tokens.number("12")? } else { 0 };
+    tokens.expect(")")?;
     if (precision, scale) != (38, 12) {
         let message = format!(
             "DECIMAL({precision}, {scale}) is treated as DECIMAL(38, 12): precision and scale are fixed"
@@ -271,19 +269,19 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
         return postgres_types::default(tokens);
     }
     let at = tokens.at();
-    if tokens.accept_word("NOW") || tokens.accept_word("CURRENT_TIMESTAMP") {
-        if tokens.accept(&Token::LParen) {
-            tokens.expect(&Token::RParen)?;
+    if tokens.accept("NOW") || tokens.accept("CURRENT_TIMESTAMP") {
+        if tokens.accept("(") {
+            tokens.expect(")")?;
         }
         return Ok(Default::Now(at));
     }
-    let truth = tokens.accept_word("TRUE");
-    if truth || tokens.accept_word("FALSE") {
+    let truth = tokens.accept("TRUE");
+    if truth || tokens.accept("FALSE") {
         return Ok(Default::Literal(Literal { kind: LiteralKind::Boolean(truth), at }));
     }
     let value = literal(tokens)?;
     // pg_dump casts string defaults to the column's type.
-    if matches!(value.kind, LiteralKind::Text(_) | LiteralKind::Null) && tokens.accept(&Token::DoubleColon) {
+    if matches!(value.kind, LiteralKind::Text(_) | LiteralKind::Null) && tokens.accept("::") {
         column_type(tokens)?;
     }
     Ok(Default::Literal(value))
@@ -293,23 +291,25 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
 pub(super) fn literal(tokens: &mut Tokens<'_>) -> Result<Literal, DdlError> {
     const LITERAL: &str = "a number, a single-quoted string, or NULL";
     let at = tokens.at();
-    let negative = tokens.accept(&Token::Minus);
+    let negative = tokens.accept("-");
     if !negative {
-        tokens.accept(&Token::Plus);
+        tokens.accept("+");
     }
-    let kind = match tokens.peek() {
-        Token::Number(digits, _) => {
-            LiteralKind::Number(if negative { format!("-{digits}") } else { digits.clone() })
+    let token = tokens.peek();
+    let kind = match token.hex_digits() {
+        None if token.kind == Kind::Number => {
+            let digits = token.text.trim_end_matches('L');
+            LiteralKind::Number(if negative { format!("-{digits}") } else { digits.to_owned() })
         }
         _ if negative => return Err(tokens.expected("a number")),
-        Token::SingleQuotedString(text) => LiteralKind::Text(text.clone()),
-        Token::HexStringLiteral(digits) => match decode_hex(digits) {
+        None if let Some(text) = token.plain_string() => LiteralKind::Text(text),
+        Some(digits) => match decode_hex(digits) {
             Some(bytes) => LiteralKind::Binary(bytes),
             None => return Err(tokens.expected("an even number of hexadecimal digits")),
         },
-        _ if tokens.peek_word("NULL") => LiteralKind::Null,
+        _ if tokens.is_next("NULL") => LiteralKind::Null,
         _ => return Err(tokens.expected(LITERAL)),
     };
-    tokens.skip();
+    tokens.take();
     Ok(Literal { kind, at })
 }

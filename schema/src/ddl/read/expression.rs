@@ -1,18 +1,17 @@
 //! A precedence-climbing parser for expressions in materialized views and unique indexes.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError, Position,
         statement::{AggregateFunction, ColumnRef, Expr, ExprKind, Literal, LiteralKind},
-        tokens::{Tokens, is_word},
+        tokens::{Tokens, upper_name},
     },
     columns,
 };
 use crate::{
     catalog::{CompareOp, TimeUnit},
     expression::{DatePart, Function},
+    lexer::Kind,
     types::{Type, VALUE_BYTES_MAX},
     value::{ArithmeticOp, decimal::DECIMAL_SCALE},
 };
@@ -66,7 +65,7 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
         return Err(DdlError::at(tokens.at(), "the expression is nested too deeply"));
     }
     let at = tokens.at();
-    let mut left = if above <= NOT && tokens.accept_word("NOT") {
+    let mut left = if above <= NOT && tokens.accept("NOT") {
         let of = subexpression(tokens, NOT, depth + 1)?;
         Expr::new(ExprKind::Not(Box::new(of)), at)?
     } else {
@@ -75,12 +74,12 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
     loop {
         let at = tokens.at();
         if let Some((op, precedence)) = arithmetic_op(tokens).filter(|(_, precedence)| *precedence > above) {
-            tokens.skip();
+            tokens.take();
             let right = subexpression(tokens, precedence, depth + 1)?;
             left = Expr::new(ExprKind::Arithmetic { op, operands: Box::new([left, right]) }, at)?;
         } else if above < COMPARISON && begins_comparison(tokens) {
             left = comparison(tokens, left, depth)?;
-        } else if above < AND && tokens.accept_word("AND") {
+        } else if above < AND && tokens.accept("AND") {
             let right = subexpression(tokens, AND, depth + 1)?;
             left = match left.kind {
                 ExprKind::And(mut all) => {
@@ -89,7 +88,7 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
                 }
                 kind => Expr::new(ExprKind::And(vec![Expr { kind, ..left }, right]), at)?,
             };
-        } else if above < OR && tokens.accept_word("OR") {
+        } else if above < OR && tokens.accept("OR") {
             let right = subexpression(tokens, OR, depth + 1)?;
             left = match left.kind {
                 ExprKind::Or(mut any) => {
@@ -98,10 +97,10 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
                 }
                 kind => Expr::new(ExprKind::Or(vec![Expr { kind, ..left }, right]), at)?,
             };
-        } else if above < SUM && tokens.accept(&Token::StringConcat) {
+        } else if above < SUM && tokens.accept("||") {
             let arguments = vec![left, subexpression(tokens, SUM, depth + 1)?];
             left = Expr::new(ExprKind::Call { function: Function::Concat, arguments }, at)?;
-        } else if tokens.peek_word("LIKE") {
+        } else if tokens.is_next("LIKE") {
             return Err(
                 tokens.unsupported(&format!("{} in a materialized view or unique index", tokens.found()))
             );
@@ -112,24 +111,24 @@ fn subexpression(tokens: &mut Tokens<'_>, above: u8, depth: usize) -> Result<Exp
 }
 
 fn arithmetic_op(tokens: &Tokens<'_>) -> Option<(ArithmeticOp, u8)> {
-    Some(match tokens.peek() {
-        Token::Plus => (ArithmeticOp::Add, SUM),
-        Token::Minus => (ArithmeticOp::Subtract, SUM),
-        Token::Mul => (ArithmeticOp::Multiply, PRODUCT),
-        Token::Div => (ArithmeticOp::Divide, PRODUCT),
-        Token::Mod => (ArithmeticOp::Remainder, PRODUCT),
+    Some(match tokens.peek().text {
+        "+" => (ArithmeticOp::Add, SUM),
+        "-" => (ArithmeticOp::Subtract, SUM),
+        "*" => (ArithmeticOp::Multiply, PRODUCT),
+        "/" => (ArithmeticOp::Divide, PRODUCT),
+        "%" => (ArithmeticOp::Remainder, PRODUCT),
         _ => return None,
     })
 }
 
 fn compare_op(tokens: &Tokens<'_>) -> Option<CompareOp> {
-    Some(match tokens.peek() {
-        Token::Eq => CompareOp::Equal,
-        Token::Neq => CompareOp::NotEqual,
-        Token::Lt => CompareOp::Less,
-        Token::LtEq => CompareOp::LessOrEqual,
-        Token::Gt => CompareOp::Greater,
-        Token::GtEq => CompareOp::GreaterOrEqual,
+    Some(match tokens.peek().text {
+        "=" => CompareOp::Equal,
+        "<>" | "!=" => CompareOp::NotEqual,
+        "<" => CompareOp::Less,
+        "<=" => CompareOp::LessOrEqual,
+        ">" => CompareOp::Greater,
+        ">=" => CompareOp::GreaterOrEqual,
         _ => return None,
     })
 }
@@ -137,32 +136,32 @@ fn compare_op(tokens: &Tokens<'_>) -> Option<CompareOp> {
 fn begins_comparison(tokens: &Tokens<'_>) -> bool {
     const WORDS: [&str; 3] = ["IS", "IN", "BETWEEN"];
     compare_op(tokens).is_some()
-        || WORDS.iter().any(|word| tokens.peek_word(word))
-        || ["IN", "BETWEEN", "LIKE"].iter().any(|word| tokens.peek_words("NOT", word))
+        || tokens.peek().is_any(&WORDS)
+        || tokens.is_next("NOT") && tokens.peek_second().is_any(&["IN", "BETWEEN", "LIKE"])
 }
 
 /// Parses the operator and right side of a comparison with `left`.
 fn comparison(tokens: &mut Tokens<'_>, left: Expr, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
     if let Some(op) = compare_op(tokens) {
-        tokens.skip();
+        tokens.take();
         let right = subexpression(tokens, COMPARISON, depth + 1)?;
         return compare(op, left, right, at);
     }
-    if tokens.accept_word("IS") {
-        let is_not = tokens.accept_word("NOT");
-        tokens.expect_word("NULL")?;
+    if tokens.accept("IS") {
+        let is_not = tokens.accept("NOT");
+        tokens.expect("NULL")?;
         return negated(is_not, Expr::new(ExprKind::IsNull(Box::new(left)), at)?);
     }
-    let is_not = tokens.accept_word("NOT");
-    let condition = if tokens.accept_word("BETWEEN") {
+    let is_not = tokens.accept("NOT");
+    let condition = if tokens.accept("BETWEEN") {
         let low = subexpression(tokens, COMPARISON, depth + 1)?;
-        tokens.expect_word("AND")?;
+        tokens.expect("AND")?;
         let high = subexpression(tokens, COMPARISON, depth + 1)?;
         let above = compare(CompareOp::GreaterOrEqual, left.copy(tokens)?, low, at)?;
         Expr::new(ExprKind::And(vec![above, compare(CompareOp::LessOrEqual, left, high, at)?]), at)?
-    } else if tokens.accept_word("IN") {
-        if is_word(tokens.peek_second(), "SELECT") {
+    } else if tokens.accept("IN") {
+        if tokens.peek_second().is("SELECT") {
             return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
         let mut size = 0;
@@ -197,8 +196,8 @@ fn negated(is_not: bool, condition: Expr) -> Result<Expr, DdlError> {
 /// Parses an operand with optional unary signs.
 fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
-    if !tokens.accept(&Token::Minus) {
-        tokens.accept(&Token::Plus);
+    if !tokens.accept("-") {
+        tokens.accept("+");
         return primary(tokens, depth + 1);
     }
     let of = subexpression(tokens, SIGN, depth + 1)?;
@@ -217,19 +216,19 @@ fn signed(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
 
 fn primary(tokens: &mut Tokens<'_>, depth: usize) -> Result<Expr, DdlError> {
     let at = tokens.at();
-    if tokens.accept(&Token::LParen) {
-        if tokens.peek_word("SELECT") {
+    if tokens.accept("(") {
+        if tokens.is_next("SELECT") {
             return Err(tokens.unsupported("a subquery in a materialized view or unique index"));
         }
         let inner = subexpression(tokens, 0, depth + 1)?;
-        tokens.expect(&Token::RParen)?;
+        tokens.expect(")")?;
         return Ok(inner);
     }
-    let kind = match tokens.peek() {
-        Token::Number(..) | Token::SingleQuotedString(_) | Token::HexStringLiteral(_) => literal(tokens)?,
-        _ if tokens.peek_word("NULL") => literal(tokens)?,
-        _ if tokens.peek_word("CASE") && *tokens.peek_second() != Token::Period => case(tokens, depth)?,
-        Token::Word(_) if *tokens.peek_second() == Token::LParen => call(tokens, depth)?,
+    let kind = match tokens.peek().kind {
+        Kind::Number | Kind::String => literal(tokens)?,
+        _ if tokens.is_next("NULL") => literal(tokens)?,
+        _ if tokens.is_next("CASE") && !tokens.peek_second().is(".") => case(tokens, depth)?,
+        _ if tokens.peek().is_name() && tokens.peek_second().is("(") => call(tokens, depth)?,
         _ => ExprKind::Column(column_ref(tokens)?),
     };
     Expr::new(kind, at)
@@ -250,7 +249,7 @@ fn literal(tokens: &mut Tokens<'_>) -> Result<ExprKind, DdlError> {
 
 fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
     let first = tokens.name("a column, a number, a string, a function or CASE")?;
-    if tokens.accept(&Token::Period) {
+    if tokens.accept(".") {
         return Ok(ColumnRef { table: Some(first), column: tokens.name("a column name")? });
     }
     Ok(ColumnRef { table: None, column: first })
@@ -258,10 +257,10 @@ fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
 
 /// Parses `CASE [value] WHEN … THEN … [ELSE …] END`.
 fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
-    tokens.expect_word("CASE")?;
-    let value = if tokens.peek_word("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
+    tokens.expect("CASE")?;
+    let value = if tokens.is_next("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
     let (mut branches, mut size) = (Vec::new(), 0);
-    while tokens.accept_word("WHEN") {
+    while tokens.accept("WHEN") {
         let at = tokens.at();
         let mut when = subexpression(tokens, 0, depth + 1)?;
         if let Some(value) = &value {
@@ -274,17 +273,17 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
             }
             when = compare(CompareOp::Equal, value.copy(tokens)?, when, at)?;
         }
-        tokens.expect_word("THEN")?;
+        tokens.expect("THEN")?;
         branches.push([when, subexpression(tokens, 0, depth + 1)?]);
     }
     if branches.is_empty() {
         return Err(tokens.expected("WHEN"));
     }
-    let otherwise = match tokens.accept_word("ELSE") {
+    let otherwise = match tokens.accept("ELSE") {
         true => Some(Box::new(subexpression(tokens, 0, depth + 1)?)),
         false => None,
     };
-    tokens.expect_word("END")?;
+    tokens.expect("END")?;
     Ok(ExprKind::Case { branches, otherwise })
 }
 
@@ -319,10 +318,9 @@ const PARTS: [(&str, DatePart); 16] = [
 fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let unknown =
         tokens.unsupported(&format!("function {} in a materialized view or unique index", tokens.found()));
-    let Token::Word(word) = tokens.peek() else { return Err(unknown) };
-    let name = word.value.to_ascii_uppercase();
-    tokens.skip();
-    tokens.expect(&Token::LParen)?;
+    let Some(name) = upper_name(&tokens.peek()) else { return Err(unknown) };
+    tokens.take();
+    tokens.expect("(")?;
     let kind = if let Some((_, function)) = AGGREGATES.into_iter().find(|(word, _)| *word == name) {
         aggregate(tokens, function, depth)?
     } else if let Some((_, part)) = PARTS.into_iter().find(|(word, _)| *word == name) {
@@ -330,7 +328,7 @@ fn call(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     } else {
         function(tokens, &name, unknown, depth)?
     };
-    tokens.expect(&Token::RParen)?;
+    tokens.expect(")")?;
     Ok(kind)
 }
 
@@ -339,10 +337,10 @@ fn aggregate(
     function: AggregateFunction,
     depth: usize,
 ) -> Result<ExprKind, DdlError> {
-    if function == AggregateFunction::Count && tokens.accept(&Token::Mul) {
+    if function == AggregateFunction::Count && tokens.accept("*") {
         return Ok(ExprKind::Aggregate { function, of: None });
     }
-    let is_distinct = function == AggregateFunction::Count && tokens.accept_word("DISTINCT");
+    let is_distinct = function == AggregateFunction::Count && tokens.accept("DISTINCT");
     let function = if is_distinct { AggregateFunction::CountDistinct } else { function };
     Ok(ExprKind::Aggregate { function, of: Some(Box::new(subexpression(tokens, 0, depth + 1)?)) })
 }
@@ -353,7 +351,7 @@ fn unary_call(tokens: &mut Tokens<'_>, function: Function, depth: usize) -> Resu
 
 fn argument_list(tokens: &mut Tokens<'_>, depth: usize) -> Result<Vec<Expr>, DdlError> {
     let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
-    while tokens.accept(&Token::Comma) {
+    while tokens.accept(",") {
         arguments.push(subexpression(tokens, 0, depth + 1)?);
     }
     Ok(arguments)
@@ -385,39 +383,39 @@ fn function(
         "SUBSTRING" | "SUBSTR" => substring(tokens, depth),
         "DATEADD" => {
             let function = Function::DateAdd(time_unit(tokens)?);
-            tokens.expect(&Token::Comma)?;
+            tokens.expect(",")?;
             let count = subexpression(tokens, 0, depth + 1)?;
-            tokens.expect(&Token::Comma)?;
+            tokens.expect(",")?;
             Ok(ExprKind::Call { function, arguments: vec![count, subexpression(tokens, 0, depth + 1)?] })
         }
         "MOD" => {
             let left = subexpression(tokens, 0, depth + 1)?;
-            tokens.expect(&Token::Comma)?;
+            tokens.expect(",")?;
             let operands = Box::new([left, subexpression(tokens, 0, depth + 1)?]);
             Ok(ExprKind::Arithmetic { op: ArithmeticOp::Remainder, operands })
         }
         "CAST" => {
             let of = Box::new(subexpression(tokens, 0, depth + 1)?);
-            tokens.expect_word("AS")?;
+            tokens.expect("AS")?;
             Ok(ExprKind::Cast { of, to: cast_type(tokens)? })
         }
         "TRUNCATE" | "DATE_TRUNC" => {
             let unit = time_unit(tokens)?;
-            tokens.expect(&Token::Comma)?;
+            tokens.expect(",")?;
             unary_call(tokens, Function::Truncate(unit), depth)
         }
         "TIME_WINDOW" => time_window(tokens, depth),
         "EXTRACT" => {
-            let part = PARTS.into_iter().find(|(word, _)| tokens.accept_word(word));
+            let part = PARTS.into_iter().find(|(word, _)| tokens.accept(word));
             let (_, part) = part.ok_or_else(|| tokens.expected("a date or time field (YEAR to SECOND)"))?;
-            if !tokens.accept_word("FROM") {
-                tokens.expect(&Token::Comma)?;
+            if !tokens.accept("FROM") {
+                tokens.expect(",")?;
             }
             unary_call(tokens, Function::Extract(part), depth)
         }
         "SINCE_EPOCH" | "TO_TIMESTAMP" => {
             let unit = epoch_unit(tokens)?;
-            tokens.expect(&Token::Comma)?;
+            tokens.expect(",")?;
             let function = match name {
                 "SINCE_EPOCH" => Function::SinceEpoch(unit),
                 _ => Function::ToTimestamp(unit),
@@ -432,11 +430,11 @@ fn function(
 /// Parses the arguments of SUBSTRING: `text FROM first [FOR count]` or `text, first [, count]`.
 fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let mut arguments = vec![subexpression(tokens, 0, depth + 1)?];
-    if !tokens.accept_word("FROM") {
-        tokens.expect(&Token::Comma)?;
+    if !tokens.accept("FROM") {
+        tokens.expect(",")?;
     }
     arguments.push(subexpression(tokens, 0, depth + 1)?);
-    if tokens.accept_word("FOR") || tokens.accept(&Token::Comma) {
+    if tokens.accept("FOR") || tokens.accept(",") {
         arguments.push(subexpression(tokens, 0, depth + 1)?);
     }
     Ok(ExprKind::Call { function: Function::Substring, arguments })
@@ -444,18 +442,18 @@ fn substring(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError
 
 /// Parses the target type of a CAST. VARCHAR and VARBINARY default to the maximum length.
 fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
-    let is_plain = *tokens.peek_second() != Token::LParen;
+    let is_plain = !tokens.peek_second().is("(");
     let at = tokens.at();
     let rounds = !is_plain
         && matches!(
-            tokens.statement().skip(3).take(2).collect::<Vec<_>>()[..],
-            [Token::Comma, Token::Number(scale, _)] if scale.parse().is_ok_and(|scale: u32| scale < DECIMAL_SCALE)
+            tokens.statement().skip(3).take(2).map(|token| token.text).collect::<Vec<_>>()[..],
+            [",", scale] if scale.parse().is_ok_and(|scale: u32| scale < DECIMAL_SCALE)
         );
     if rounds {
         tokens.query_mismatch =
             Some(DdlError::at(at, "a materialized view ignores the scale in a CAST to DECIMAL"));
     }
-    if tokens.peek_second_word("VARYING") && tokens.statement().nth(2) == Some(&Token::LParen) {
+    if tokens.peek_second().is("VARYING") && tokens.statement().nth(2).is_some_and(|token| token.is("(")) {
         let message = "a materialized view ignores the length after VARYING: write VARCHAR(n)";
         tokens.query_mismatch = Some(DdlError::at(at, message));
     }
@@ -469,16 +467,16 @@ fn cast_type(tokens: &mut Tokens<'_>) -> Result<Type, DdlError> {
 /// Parses `unit, count, time [, START | END]`.
 fn time_window(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     let unit = time_unit(tokens)?;
-    tokens.expect(&Token::Comma)?;
+    tokens.expect(",")?;
     let error = tokens.expected("a positive integer");
     let count =
         u32::try_from(tokens.number("a positive integer")?).ok().filter(|count| *count > 0).ok_or(error)?;
-    tokens.expect(&Token::Comma)?;
+    tokens.expect(",")?;
     let arguments = vec![subexpression(tokens, 0, depth + 1)?];
     let mut end = false;
-    if tokens.accept(&Token::Comma) {
-        end = tokens.accept_word("END");
-        if !end && !tokens.accept_word("START") {
+    if tokens.accept(",") {
+        end = tokens.accept("END");
+        if !end && !tokens.accept("START") {
             return Err(tokens.expected("START or END"));
         }
     }
@@ -509,13 +507,13 @@ fn time_unit(tokens: &mut Tokens<'_>) -> Result<TimeUnit, DdlError> {
         ("QUARTER", TimeUnit::Quarter),
         ("YEAR", TimeUnit::Year),
     ];
-    let is_next = |word: &str| match tokens.peek() {
-        Token::SingleQuotedString(text) => text.eq_ignore_ascii_case(word),
-        _ => tokens.peek_word(word),
+    let is_next = |word: &str| match tokens.peek().plain_string() {
+        Some(text) => text.eq_ignore_ascii_case(word),
+        _ => tokens.is_next(word),
     };
     let Some((_, unit)) = units.into_iter().find(|(word, _)| is_next(word)) else {
         return Err(tokens.expected("a unit of time (MICROSECOND to YEAR)"));
     };
-    tokens.skip();
+    tokens.take();
     Ok(unit)
 }

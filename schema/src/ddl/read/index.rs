@@ -1,7 +1,5 @@
 //! Parses `CREATE INDEX`, including expression indexes and partial indexes.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError,
@@ -21,11 +19,11 @@ const KEYWORDS: &str = "AND OR NOT NULL IS IN BETWEEN LIKE STARTS WITH ESCAPE CA
 
 /// Parses the rest of a `CREATE [UNIQUE | ASSUMEUNIQUE] INDEX` statement.
 pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> Result<Statement, DdlError> {
-    let is_unnamed = tokens.is_postgresql() && tokens.peek_word("ON");
+    let is_unnamed = tokens.is_postgresql() && tokens.is_next("ON");
     let name = (!is_unnamed).then(|| tokens.name("an index name")).transpose()?;
-    tokens.expect_word("ON")?;
+    tokens.expect("ON")?;
     let table = tokens.name("a table or view name")?;
-    if tokens.is_postgresql() && tokens.accept_word("USING") && !tokens.accept_word("BTREE") {
+    if tokens.is_postgresql() && tokens.accept("USING") && !tokens.accept("BTREE") {
         return Err(tokens.unsupported(&format!("the index method {}", tokens.found())));
     }
     let start = tokens.mark();
@@ -34,7 +32,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         let part = tokens.mark();
         if let Ok(column) = tokens.name("a column name") {
             skip_direction(tokens);
-            if matches!(tokens.peek(), Token::Comma | Token::RParen) {
+            if matches!(tokens.peek().text, "," | ")") {
                 if is_plain {
                     columns.push(column)
                 } else {
@@ -50,7 +48,7 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     let mut text = tokens.stored_text_from(start)?;
     let nulls_distinct = unique.is_some_and(|kind| nulls_distinct(tokens, kind));
     let filter_start = tokens.mark();
-    if tokens.accept_word("WHERE") {
+    if tokens.accept("WHERE") {
         is_plain = false;
         skip_expression(tokens, &mut mentioned)?;
     }
@@ -69,33 +67,33 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         expressions.parts =
             tokens.parenthesized_list(|tokens| expression(tokens).inspect(|_| skip_direction(tokens)))?;
         tokens.rewind(filter_start);
-        expressions.filter = tokens.accept_word("WHERE").then(|| expression(tokens)).transpose()?;
+        expressions.filter = tokens.accept("WHERE").then(|| expression(tokens)).transpose()?;
     }
     Ok(Statement::CreateIndex(CreateIndex { name, table, columns, expressions, unique, nulls_distinct }))
 }
 
 /// Skips ASC or DESC. Every index can be scanned in both directions.
 fn skip_direction(tokens: &mut Tokens<'_>) {
-    let _ = tokens.accept_word("ASC") || tokens.accept_word("DESC");
+    let _ = tokens.accept("ASC") || tokens.accept("DESC");
 }
 
 /// Skips an expression without validating its functions, and collects the columns it refers to.
 fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(), DdlError> {
     let (start, mut depth) = (tokens.mark(), 0_usize);
     loop {
-        match tokens.peek() {
-            Token::Comma | Token::RParen | Token::SemiColon | Token::EOF if depth == 0 => break,
-            Token::SemiColon | Token::EOF => return Err(tokens.expected("`)`")),
-            Token::LParen => depth += 1,
-            Token::RParen => depth -= 1,
-            Token::Word(_) if matches!(tokens.peek_second(), Token::LParen | Token::Period) => {}
-            Token::Word(_) if !KEYWORDS.split(' ').any(|word| tokens.peek_word(word)) => {
+        match tokens.peek().text {
+            "," | ")" | ";" | "" if depth == 0 => break,
+            ";" | "" => return Err(tokens.expected("`)`")),
+            "(" => depth += 1,
+            ")" => depth -= 1,
+            _ if tokens.peek().is_name() && matches!(tokens.peek_second().text, "(" | ".") => {}
+            _ if tokens.peek().is_name() && !KEYWORDS.split(' ').any(|word| tokens.is_next(word)) => {
                 columns.push(tokens.name("a column name")?);
                 continue;
             }
             _ => {}
         }
-        tokens.skip();
+        tokens.take();
     }
     if tokens.mark() == start { Err(tokens.expected("a column or an expression")) } else { Ok(()) }
 }

@@ -22,14 +22,13 @@ mod view;
 use super::{
     DdlError, DdlErrorKind, DdlWarning, Dialect, Input,
     statement::{Drop, DropKind, KeyKind, Statement},
-    tokens::{Tokens, check_length},
+    tokens::{Tokens, check_length, tokenize, upper_name},
 };
-use sqlparser::tokenizer::Token;
 use unsupported::UnsupportedObjects;
 
 /// Parses canonical DDL that the server generated.
 pub(super) fn statements(text: &str) -> Result<Vec<Statement>, DdlError> {
-    read(&mut Tokens::new(text)?, None)
+    read(&mut Tokens::new(text, &tokenize(text)?), None)
 }
 
 /// Parses user-written DDL, skipping unsupported features with a warning. If `is_script` is set, also skips
@@ -44,7 +43,8 @@ pub(super) fn script<'a>(
         check_length(text)?;
     }
     let text = unsupported_objects.skipped.extract_ddl(text, is_script);
-    let mut tokens = Tokens::new(&text)?;
+    let all = tokenize(&text)?;
+    let mut tokens = Tokens::new(&text, &all);
     (tokens.is_live, tokens.dialect) = (!is_script, dialect);
     let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
     let mut warnings = tokens.into_warnings();
@@ -63,7 +63,7 @@ fn read(
 ) -> Result<Vec<Statement>, DdlError> {
     let mut statements = Vec::new();
     loop {
-        while tokens.accept(&Token::SemiColon) {}
+        while tokens.accept(";") {}
         if tokens.at_end() {
             return Ok(statements);
         }
@@ -94,19 +94,19 @@ fn next_statement(
 }
 
 fn end_statement(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
-    if tokens.at_end() || tokens.accept(&Token::SemiColon) { Ok(()) } else { Err(tokens.expected("`;`")) }
+    if tokens.at_end() || tokens.accept(";") { Ok(()) } else { Err(tokens.expected("`;`")) }
 }
 
 fn statement(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    if tokens.accept_word("CREATE") {
+    if tokens.accept("CREATE") {
         create(tokens)
-    } else if tokens.accept_word("PARTITION") {
+    } else if tokens.accept("PARTITION") {
         partition(tokens)
-    } else if tokens.accept_word("DROP") {
+    } else if tokens.accept("DROP") {
         drop(tokens)
-    } else if !tokens.accept_word("ALTER") {
+    } else if !tokens.accept("ALTER") {
         Err(tokens.expected("CREATE, PARTITION, ALTER or DROP"))
-    } else if tokens.accept_word("TASK") {
+    } else if tokens.accept("TASK") {
         task::alter_task(tokens)
     } else {
         alter::alter_table(tokens)
@@ -118,31 +118,31 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         return procedure::create_procedure(tokens);
     }
     reject_other_dialects(tokens)?;
-    if tokens.accept_word("TABLE") {
+    if tokens.accept("TABLE") {
         table::create_table(tokens)
-    } else if tokens.accept_word("STREAM") {
+    } else if tokens.accept("STREAM") {
         stream::create_stream(tokens)
-    } else if tokens.accept_word("VIEW") {
+    } else if tokens.accept("VIEW") {
         view::create_view(tokens, false)
-    } else if tokens.accept_word("VIRTUAL") {
-        tokens.expect_word("VIEW")?;
+    } else if tokens.accept("VIRTUAL") {
+        tokens.expect("VIEW")?;
         view::create_view(tokens, true)
-    } else if tokens.accept_word("INDEX") {
+    } else if tokens.accept("INDEX") {
         index::create_index(tokens, None)
-    } else if tokens.peek_words("UNIQUE", "INDEX") || tokens.peek_words("ASSUMEUNIQUE", "INDEX") {
-        let kind = if tokens.peek_word("UNIQUE") { KeyKind::Unique } else { KeyKind::AssumeUnique };
-        tokens.skip();
-        tokens.skip();
+    } else if tokens.is_next("UNIQUE INDEX") || tokens.is_next("ASSUMEUNIQUE INDEX") {
+        let kind = if tokens.is_next("UNIQUE") { KeyKind::Unique } else { KeyKind::AssumeUnique };
+        tokens.take();
+        tokens.take();
         index::create_index(tokens, Some(kind))
-    } else if tokens.peek_word("TOPIC") || tokens.peek_word("OPAQUE") {
+    } else if tokens.is_next("TOPIC") || tokens.is_next("OPAQUE") {
         topic::create_topic(tokens)
-    } else if tokens.peek_word("PROCEDURE") || tokens.peek_second_word("PROCEDURE") {
+    } else if tokens.is_next("PROCEDURE") || tokens.peek_second().is("PROCEDURE") {
         procedure::create_procedure(tokens)
-    } else if tokens.accept_word("PACK") {
+    } else if tokens.accept("PACK") {
         pack::create_pack(tokens)
-    } else if tokens.accept_word("TASK") {
+    } else if tokens.accept("TASK") {
         task::create_task(tokens)
-    } else if tokens.accept_word("ROLE") {
+    } else if tokens.accept("ROLE") {
         task::create_role(tokens)
     } else {
         Err(tokens.expected("TABLE, STREAM, VIEW, INDEX, TOPIC, PROCEDURE, TASK, ROLE or PACK"))
@@ -151,10 +151,8 @@ fn create(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
 
 /// Rejects CREATE syntax from other SQL dialects and suggests an alternative.
 fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
-    let word = |token: &Token| {
-        if let Token::Word(word) = token { word.value.to_ascii_uppercase() } else { String::new() }
-    };
-    let words: Vec<String> = tokens.statement().take(4).map(word).collect();
+    let words: Vec<String> =
+        tokens.statement().take(4).map(|token| upper_name(token).unwrap_or_default()).collect();
     let advice = match words.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         [_, "IF", "NOT", ..] | ["UNIQUE", "INDEX", "IF", "NOT"] => {
             "IF NOT EXISTS is not supported; omit it, because creating an object identical to an existing \
@@ -178,14 +176,14 @@ fn reject_other_dialects(tokens: &Tokens<'_>) -> Result<(), DdlError> {
 
 /// Parses `PARTITION TABLE t ON COLUMN c`, or `PARTITION PROCEDURE p ON TABLE …`.
 fn partition(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    if tokens.accept_word("PROCEDURE") {
+    if tokens.accept("PROCEDURE") {
         let name = procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?;
         return Ok(Statement::PartitionProcedure { name, partition: procedure::partition_on(tokens, None)? });
     }
-    tokens.expect_word("TABLE")?;
+    tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
-    tokens.expect_word("ON")?;
-    tokens.expect_word("COLUMN")?;
+    tokens.expect("ON")?;
+    tokens.expect("COLUMN")?;
     Ok(Statement::PartitionTable { table, column: tokens.name("a column name")? })
 }
 
@@ -202,11 +200,10 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
         ("TASK", DropKind::Task),
         ("ROLE", DropKind::Role),
     ];
-    let Some((_, kind)) = kinds.into_iter().find(|(word, _)| tokens.accept_word(word)) else {
+    let Some((_, kind)) = kinds.into_iter().find(|(word, _)| tokens.accept(word)) else {
         return Err(tokens.expected("TABLE, VIEW, STREAM, TOPIC, PROCEDURE, INDEX, TASK, ROLE or PACK"));
     };
-    let mut if_exists =
-        tokens.peek_words("IF", "EXISTS") && tokens.accept_word("IF") && tokens.accept_word("EXISTS");
+    let mut if_exists = tokens.accept("IF EXISTS");
     let name = match kind {
         DropKind::Procedure => procedure::unqualified_name(&tokens.dotted_name("a procedure name")?)?,
         _ => tokens.name(&format!("the {} name", kind.word()))?,
@@ -214,10 +211,10 @@ fn drop(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let signature = if kind == DropKind::Procedure { plpgsql::signature(tokens)? } else { None };
     let mut cascade = false;
     loop {
-        if tokens.accept_word("IF") {
-            tokens.expect_word("EXISTS")?;
+        if tokens.accept("IF") {
+            tokens.expect("EXISTS")?;
             if_exists = true;
-        } else if tokens.accept_word("CASCADE") {
+        } else if tokens.accept("CASCADE") {
             cascade = true;
         } else {
             return Ok(Statement::Drop(Drop { kind, signature, name, if_exists, cascade }));

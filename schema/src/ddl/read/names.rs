@@ -1,13 +1,11 @@
 //! Parsers for the name lists that several statements share.
 
-use sqlparser::tokenizer::Token;
-
 use super::super::{DdlError, statement::Name, tokens::Tokens};
 
 /// Parses the role list of an ALLOW clause.
 pub(super) fn roles(tokens: &mut Tokens<'_>) -> Result<Vec<String>, DdlError> {
     let mut roles = vec![tokens.name_as_written("a role name")?.text];
-    while tokens.accept(&Token::Comma) {
+    while tokens.accept(",") {
         roles.push(tokens.name_as_written("a role name")?.text);
     }
     Ok(roles)

@@ -1,7 +1,5 @@
 //! Parses `CREATE PACK`, which embeds the files of a rule pack as string literals.
 
-use sqlparser::tokenizer::Token;
-
 use super::super::{
     DdlError,
     statement::{CreatePack, Name, Statement},
@@ -12,10 +10,10 @@ use super::super::{
 pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name_as_written("a pack name")?;
     let mut files = Vec::new();
-    while tokens.accept_word("FILE") {
+    while tokens.accept("FILE") {
         let at = tokens.at();
         let file = text(tokens, "a quoted file name")?;
-        tokens.expect_word("AS")?;
+        tokens.expect("AS")?;
         files.push((Name { text: file, at }, text(tokens, "the quoted file contents")?));
     }
     if files.is_empty() {
@@ -25,8 +23,7 @@ pub(super) fn create_pack(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
 }
 
 fn text(tokens: &mut Tokens<'_>, expected: &str) -> Result<String, DdlError> {
-    let Token::SingleQuotedString(text) = tokens.peek() else { return Err(tokens.expected(expected)) };
-    let text = text.clone();
-    tokens.skip();
+    let Some(text) = tokens.peek().plain_string() else { return Err(tokens.expected(expected)) };
+    tokens.take();
     Ok(text)
 }

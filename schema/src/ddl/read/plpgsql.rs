@@ -1,11 +1,10 @@
 //! Parses the parameter list and the quoted body of a PL/pgSQL procedure.
 
-use super::super::{
-    DdlError, DdlErrorKind, Position,
-    tokens::{Tokens, is_word},
+use super::super::{DdlError, DdlErrorKind, Position, tokens::Tokens};
+use crate::{
+    lexer::Kind,
+    plpgsql::{Fragment, Origin, ParameterDecl, ParameterMode, Plpgsql},
 };
-use crate::plpgsql::{Fragment, Origin, ParameterDecl, ParameterMode, Plpgsql};
-use sqlparser::tokenizer::Token;
 
 /// The maximum number of parameters, the same as in PostgreSQL.
 const PARAMETERS_MAX: usize = 100;
@@ -13,11 +12,11 @@ const PARAMETERS_MAX: usize = 100;
 /// Parses a parameter list, if there is one. The result has no body yet.
 pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlError> {
     let (start, mut parameters) = (tokens.start_byte(), Vec::<ParameterDecl>::new());
-    if !tokens.accept(&Token::LParen) {
+    if !tokens.accept("(") {
         return Ok(None);
     }
-    while !tokens.accept(&Token::RParen) {
-        if !parameters.is_empty() && !tokens.accept(&Token::Comma) {
+    while !tokens.accept(")") {
+        if !parameters.is_empty() && !tokens.accept(",") {
             return Err(tokens.expected("`,` or `)`"));
         }
         let (at, parameter) = (tokens.at(), parameter(tokens, parameters.len() + 1)?);
@@ -44,51 +43,48 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
 }
 
 fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, DdlError> {
-    if tokens.peek_word("VARIADIC") {
+    if tokens.is_next("VARIADIC") {
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), "VARIADIC is not supported; pass an array"));
     }
     let (leading_mode, second) = (mode(tokens), tokens.peek_second());
-    let is_named = matches!(second, Token::Word(_))
-        && !["PRECISION", "VARYING", "WITH", "WITHOUT", "DEFAULT"].iter().any(|word| is_word(second, word));
+    let is_named =
+        second.is_name() && !second.is_any(&["PRECISION", "VARYING", "WITH", "WITHOUT", "DEFAULT"]);
     let name = if is_named { parameter_name(tokens)? } else { format!("${number}") };
     let mode = leading_mode.or_else(|| mode(tokens)).unwrap_or(ParameterMode::In);
-    let type_name = fragment(tokens, "a type", |token| *token == Token::Eq || is_word(token, "DEFAULT"))?;
-    let has_default = tokens.accept_word("DEFAULT") || tokens.accept(&Token::Eq);
-    let default = has_default.then(|| fragment(tokens, "a default value", |_| false)).transpose()?;
+    let type_name = fragment(tokens, "a type", &["=", "DEFAULT"])?;
+    let has_default = tokens.accept("DEFAULT") || tokens.accept("=");
+    let default = has_default.then(|| fragment(tokens, "a default value", &[])).transpose()?;
     Ok(ParameterDecl { name, mode, type_name, default })
 }
 
 pub(super) fn parameter_name(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
-    let is_quoted = matches!(tokens.peek(), Token::Word(word) if word.quote_style.is_some());
+    let is_quoted = tokens.peek().kind == Kind::QuotedName;
     let name = tokens.name_as_written("a parameter name")?.text;
     Ok(if is_quoted { name } else { name.to_ascii_lowercase() })
 }
 
 fn mode(tokens: &mut Tokens<'_>) -> Option<ParameterMode> {
-    match (tokens.accept_word("IN"), tokens.accept_word("OUT")) {
+    match (tokens.accept("IN"), tokens.accept("OUT")) {
         (true, true) => Some(ParameterMode::InOut),
         (true, false) => Some(ParameterMode::In),
         (false, true) => Some(ParameterMode::Out),
-        (false, false) => tokens.accept_word("INOUT").then_some(ParameterMode::InOut),
+        (false, false) => tokens.accept("INOUT").then_some(ParameterMode::InOut),
     }
 }
 
-/// Reads up to the end of the parameter, or up to a token for which `is_end` returns `true`.
-fn fragment(
-    tokens: &mut Tokens<'_>,
-    description: &str,
-    is_end: fn(&Token) -> bool,
-) -> Result<Fragment, DdlError> {
+/// Reads up to the end of the parameter, or up to one of `ends`.
+fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result<Fragment, DdlError> {
     let (start, at, mut depth) = (tokens.start_byte(), tokens.at(), 0);
     loop {
-        match tokens.peek() {
-            Token::EOF | Token::SemiColon => break,
-            Token::LParen | Token::LBracket => depth += 1,
-            Token::RParen | Token::RBracket if depth > 0 => depth -= 1,
-            token if depth == 0 && (matches!(token, Token::Comma | Token::RParen) || is_end(token)) => break,
+        match tokens.peek().text {
+            "" | ";" => break,
+            "(" | "[" => depth += 1,
+            ")" | "]" if depth > 0 => depth -= 1,
+            "," | ")" if depth == 0 => break,
+            _ if depth == 0 && tokens.peek().is_any(ends) => break,
             _ => {}
         }
-        tokens.skip();
+        tokens.take();
     }
     if tokens.start_byte() == start {
         return Err(tokens.expected(description));
@@ -99,10 +95,10 @@ fn fragment(
 /// Reads the quoted body into `procedure`, and returns it with its quotes.
 pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<String, DdlError> {
     let (start, at) = (tokens.start_byte(), tokens.at());
-    let Token::SingleQuotedString(text) = tokens.peek().clone() else {
+    let Some(text) = tokens.peek().plain_string() else {
         return Err(tokens.expected("a PL/pgSQL body in dollar quotes, as in $$ BEGIN … END $$"));
     };
-    tokens.skip();
+    tokens.take();
     let quoted = tokens.text_from(start);
     let tag = quoted.strip_prefix('$').and_then(|rest| rest.chars().position(|letter| letter == '$'));
     let column = at.column + tag.map_or(1, |length| length as u32 + 2);
@@ -112,7 +108,7 @@ pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<S
 
 /// Parses the name after `LANGUAGE`.
 pub(super) fn language(tokens: &mut Tokens<'_>) -> Result<(), DdlError> {
-    if tokens.accept_word("PLPGSQL") || tokens.accept(&Token::SingleQuotedString("plpgsql".to_string())) {
+    if tokens.accept_any(&["PLPGSQL", "'plpgsql'"]) {
         return Ok(());
     }
     let message = format!("language {} is not supported; use LANGUAGE plpgsql", tokens.found());

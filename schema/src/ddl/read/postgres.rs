@@ -1,8 +1,6 @@
 //! Parses the statement forms that exist only in PostgreSQL's dialect: `IF [NOT] EXISTS`, `OR REPLACE VIEW`,
 //! and lists of actions or of objects to drop.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError, DdlErrorKind,
@@ -27,30 +25,30 @@ const UNSUPPORTED: [(&[&str], &str); 5] = [
 /// form is common to both dialects.
 pub(super) fn statements(tokens: &mut Tokens<'_>) -> Result<Option<Vec<Statement>>, DdlError> {
     for (words, remedy) in UNSUPPORTED {
-        if let Some(word) = words.iter().find(|word| tokens.peek_words("CREATE", word)) {
+        if let Some(word) = words.iter().find(|word| tokens.is_next(&format!("CREATE {word}"))) {
             return Err(DdlErrorKind::Unsupported
                 .at(tokens.at(), format!("CREATE {word} is not supported; {remedy}")));
         }
     }
     for kind in [DropKind::Table, DropKind::View, DropKind::Index] {
-        if tokens.accept_words(&["DROP", kind.word()]) {
+        if tokens.accept(&format!("DROP {}", kind.word())) {
             return drop_list(tokens, kind).map(Some);
         }
     }
-    if tokens.accept_words(&["ALTER", "TABLE"]) {
+    if tokens.accept("ALTER TABLE") {
         return alter_table(tokens).map(Some);
     }
-    let unique = tokens.accept_words(&["CREATE", "UNIQUE", "INDEX"]).then_some(KeyKind::Unique);
-    let statement = if unique.is_some() || tokens.accept_words(&["CREATE", "INDEX"]) {
+    let unique = tokens.accept("CREATE UNIQUE INDEX").then_some(KeyKind::Unique);
+    let statement = if unique.is_some() || tokens.accept("CREATE INDEX") {
         // Every index is built without blocking writes.
-        tokens.accept_word("CONCURRENTLY");
+        tokens.accept("CONCURRENTLY");
         let precondition = precondition(tokens, ObjectKind::Index, false)?;
         index::create_index(tokens, unique)?.only_if(precondition)
-    } else if tokens.accept_words(&["CREATE", "TABLE", "IF", "NOT", "EXISTS"]) {
+    } else if tokens.accept("CREATE TABLE IF NOT EXISTS") {
         let precondition =
             Precondition { kind: ObjectKind::Relation, name: peek_name(tokens)?, must_exist: false };
         table::create_table(tokens)?.only_if(Some(precondition))
-    } else if tokens.accept_words(&["CREATE", "OR", "REPLACE", "VIEW"]) {
+    } else if tokens.accept("CREATE OR REPLACE VIEW") {
         Statement::ReplaceView(peek_name(tokens)?, Box::new(view::create_view(tokens, false)?))
     } else {
         return Ok(None);
@@ -69,21 +67,21 @@ fn precondition(
     kind: ObjectKind,
     must_exist: bool,
 ) -> Result<Option<Precondition>, DdlError> {
-    if !tokens.accept_words(if must_exist { &["IF", "EXISTS"] } else { &["IF", "NOT", "EXISTS"] }) {
+    if !tokens.accept(if must_exist { "IF EXISTS" } else { "IF NOT EXISTS" }) {
         return Ok(None);
     }
     Ok(Some(Precondition { kind, name: peek_name(tokens)?, must_exist }))
 }
 
 fn cascade(tokens: &mut Tokens<'_>) -> bool {
-    !tokens.accept_word("RESTRICT") && tokens.accept_word("CASCADE")
+    !tokens.accept("RESTRICT") && tokens.accept("CASCADE")
 }
 
 /// Parses `[IF EXISTS] name, … [CASCADE | RESTRICT]`. As in VoltDB, `IF EXISTS` may also follow the names.
 fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>, DdlError> {
-    let mut if_exists = tokens.accept_words(&["IF", "EXISTS"]);
+    let mut if_exists = tokens.accept("IF EXISTS");
     let names = view::comma_separated(tokens, |tokens| tokens.name(&format!("the {} name", kind.word())))?;
-    if_exists |= tokens.accept_words(&["IF", "EXISTS"]);
+    if_exists |= tokens.accept("IF EXISTS");
     let cascade = cascade(tokens);
     Ok(names
         .into_iter()
@@ -93,8 +91,8 @@ fn drop_list(tokens: &mut Tokens<'_>, kind: DropKind) -> Result<Vec<Statement>, 
 
 /// Parses `[IF EXISTS] [ONLY] name action, …`.
 fn alter_table(tokens: &mut Tokens<'_>) -> Result<Vec<Statement>, DdlError> {
-    let if_exists = tokens.accept_words(&["IF", "EXISTS"]);
-    tokens.accept_word("ONLY");
+    let if_exists = tokens.accept("IF EXISTS");
+    tokens.accept("ONLY");
     let name = tokens.name("a table name")?;
     let exists = Precondition { kind: ObjectKind::Relation, name: name.clone(), must_exist: true };
     view::comma_separated(tokens, |tokens| {
@@ -116,21 +114,21 @@ fn action(
     tokens: &mut Tokens<'_>,
     table: &Name,
 ) -> Result<Option<(TableChange, Option<Precondition>)>, DdlError> {
-    if tokens.accept_words(&["DROP", "CONSTRAINT"]) {
+    if tokens.accept("DROP CONSTRAINT") {
         let precondition = precondition(tokens, ObjectKind::Constraint(table.clone()), true)?;
         return Ok(Some((
             TableChange::DropConstraint(Some(tokens.name("a constraint name")?)),
             precondition,
         )));
     }
-    if tokens.peek_word("RENAME") {
+    if tokens.is_next("RENAME") {
         let message = "RENAME is not supported; create the new table or column and copy the values";
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), message));
     }
-    let Some(verb) = ["ADD", "DROP", "ALTER"].into_iter().find(|verb| tokens.accept_word(verb)) else {
+    let Some(verb) = ["ADD", "DROP", "ALTER"].into_iter().find(|verb| tokens.accept(verb)) else {
         return Ok(None);
     };
-    tokens.accept_word("COLUMN");
+    tokens.accept("COLUMN");
     if verb == "ALTER" {
         return Ok(alter_column(tokens)?.map(|change| (change, None)));
     }
@@ -145,13 +143,13 @@ fn action(
 
 fn alter_column(tokens: &mut Tokens<'_>) -> Result<Option<TableChange>, DdlError> {
     let column = tokens.name("a column name")?;
-    Ok(if tokens.accept_words(&["DROP", "DEFAULT"]) {
+    Ok(if tokens.accept("DROP DEFAULT") {
         Some(TableChange::SetDefault { column, default: None })
-    } else if tokens.accept_words(&["DROP", "NOT", "NULL"]) {
+    } else if tokens.accept("DROP NOT NULL") {
         Some(TableChange::SetNullable { column, nullable: true })
-    } else if tokens.accept_word("TYPE") || tokens.accept_words(&["SET", "DATA", "TYPE"]) {
+    } else if tokens.accept("TYPE") || tokens.accept("SET DATA TYPE") {
         let declared = postgres_types::declared_type(tokens)?;
-        if matches!(tokens.peek(), Token::Word(_)) && !tokens.peek_word("CASCADE") {
+        if tokens.peek().is_name() && !tokens.is_next("CASCADE") {
             return Err(tokens.unsupported(&format!("{} in ALTER COLUMN … TYPE", tokens.found())));
         }
         Some(TableChange::SetType(column, declared))

@@ -1,7 +1,5 @@
 //! Parses column types and defaults with PostgreSQL's meaning.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError, DdlErrorKind,
@@ -11,6 +9,7 @@ use super::{
     columns,
 };
 use crate::{
+    lexer::Token,
     refinement::{DeclaredType, Refinement},
     types::Type,
     value::decimal::DECIMAL_SCALE,
@@ -29,7 +28,7 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
             columns::column_type(tokens)?.into()
         }
     };
-    if *tokens.peek() == Token::LBracket || tokens.peek_word("ARRAY") {
+    if tokens.is_next("[") || tokens.is_next("ARRAY") {
         return Err(DdlErrorKind::Unsupported
             .at(tokens.at(), "an array column is not supported; use JSONB or another table"));
     }
@@ -40,14 +39,14 @@ pub(super) fn declared_type(tokens: &mut Tokens<'_>) -> Result<DeclaredType, Ddl
 fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlError> {
     let at = tokens.at();
     let mut name = tokens.name("a type")?.text;
-    if matches!(name.as_str(), "CHAR" | "CHARACTER") && tokens.accept_word("VARYING") {
+    if matches!(name.as_str(), "CHAR" | "CHARACTER") && tokens.accept("VARYING") {
         name = "VARCHAR".to_owned();
     }
     let unsupported = |name: &str, alternative: &str| {
         Err(DdlErrorKind::Unsupported
             .at(at, format!("the column type {name} is not supported; use {alternative}")))
     };
-    let has_modifier = *tokens.peek() == Token::LParen;
+    let has_modifier = tokens.is_next("(");
     let refinement = match name.as_str() {
         "REAL" | "FLOAT4" => Refinement::Real,
         "FLOAT" if precision(tokens, 1, 53)?.is_some_and(|bits| bits <= 24) => Refinement::Real,
@@ -59,8 +58,7 @@ fn distinct_type(tokens: &mut Tokens<'_>) -> Result<Option<DeclaredType>, DdlErr
         "TIME" | "TIMETZ" | "TIMESTAMP" | "TIMESTAMPTZ" => {
             let digits = precision(tokens, 0, 6)?;
             let has_zone = name.ends_with("TZ")
-                || !tokens.accept_words(&["WITHOUT", "TIME", "ZONE"])
-                    && tokens.accept_words(&["WITH", "TIME", "ZONE"]);
+                || !tokens.accept("WITHOUT TIME ZONE") && tokens.accept("WITH TIME ZONE");
             match (name.starts_with("TIMESTAMP"), has_zone, digits) {
                 (true, true, None) => return Ok(Some(Type::Timestamp.into())),
                 (true, true, Some(digits)) => Refinement::Timestamp(digits),
@@ -92,27 +90,25 @@ fn bounded(tokens: &mut Tokens<'_>, noun: &str, min: u64, max: u64) -> Result<u6
 
 /// Parses an optional `(p)`.
 fn precision(tokens: &mut Tokens<'_>, min: u8, max: u8) -> Result<Option<u8>, DdlError> {
-    if !tokens.accept(&Token::LParen) {
+    if !tokens.accept("(") {
         return Ok(None);
     }
     let precision = bounded(tokens, "precision", min.into(), max.into())?;
-    tokens.expect(&Token::RParen).map(|()| Some(precision as u8))
+    tokens.expect(")").map(|()| Some(precision as u8))
 }
 
 fn numeric(tokens: &mut Tokens<'_>) -> Result<Refinement, DdlError> {
-    tokens.expect(&Token::LParen)?;
+    tokens.expect("(")?;
     let precision = bounded(tokens, "precision", 1, 1000)? as u16;
-    let has_scale = tokens.accept(&Token::Comma);
+    let has_scale = tokens.accept(",");
     let scale = if has_scale { bounded(tokens, "scale", 0, DECIMAL_SCALE.into())? as u8 } else { 0 };
-    tokens.expect(&Token::RParen).map(|()| Refinement::Numeric { precision, scale })
+    tokens.expect(")").map(|()| Refinement::Numeric { precision, scale })
 }
 
 /// Parses the current time or a constant, which may be parenthesized and have one cast.
 pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     let at = tokens.at();
-    let is_end = |token: &Token| {
-        matches!(token, Token::Word(_) | Token::Comma | Token::RParen | Token::SemiColon | Token::EOF)
-    };
+    let is_end = |token: Token<'_>| token.is_name() || matches!(token.text, "," | ")" | ";" | "");
     default_term(tokens).ok().filter(|_| is_end(tokens.peek())).ok_or_else(|| {
         DdlErrorKind::Unsupported
             .at(at, "this DEFAULT is not supported; use a constant, now() or CURRENT_DATE")
@@ -122,31 +118,31 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
 fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     const NOW: [&str; 4] = ["NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP", "TRANSACTION_TIMESTAMP"];
     let (at, mut depth) = (tokens.at(), 0_usize);
-    while tokens.accept(&Token::LParen) {
+    while tokens.accept("(") {
         depth += 1;
     }
-    let mut default = if NOW.iter().any(|word| tokens.accept_word(word)) {
-        depth += usize::from(tokens.accept(&Token::LParen));
+    let mut default = if NOW.iter().any(|word| tokens.accept(word)) {
+        depth += usize::from(tokens.accept("("));
         Default::Now(at)
-    } else if tokens.accept_word("CURRENT_DATE") {
+    } else if tokens.accept("CURRENT_DATE") {
         Default::Today(at)
-    } else if let Some(truth) = ["FALSE", "TRUE"].iter().position(|word| tokens.accept_word(word)) {
+    } else if let Some(truth) = ["FALSE", "TRUE"].iter().position(|word| tokens.accept(word)) {
         Default::PostgreSql(Literal { kind: LiteralKind::Boolean(truth == 1), at }, None)
     } else {
-        let is_typed = matches!(tokens.peek(), Token::Word(_)) && !tokens.peek_word("NULL");
+        let is_typed = tokens.peek().is_name() && !tokens.is_next("NULL");
         let cast = is_typed.then(|| declared_type(tokens)).transpose()?;
         Default::PostgreSql(columns::literal(tokens)?, cast)
     };
     loop {
         if let Default::PostgreSql(_, cast @ None) = &mut default
-            && tokens.accept(&Token::DoubleColon)
+            && tokens.accept("::")
         {
             *cast = Some(declared_type(tokens)?);
         }
         if depth == 0 {
             return Ok(default);
         }
-        tokens.expect(&Token::RParen)?;
+        tokens.expect(")")?;
         depth -= 1;
     }
 }

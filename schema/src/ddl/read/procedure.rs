@@ -1,12 +1,10 @@
 //! Parses `CREATE PROCEDURE`. The body is stored as unparsed text.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError,
         statement::{CreateProcedure, Name, PartitionOn, Statement},
-        tokens::{Tokens, check_name, is_word},
+        tokens::{Tokens, check_name},
     },
     names::roles,
     plpgsql,
@@ -15,60 +13,59 @@ use crate::plpgsql::Plpgsql;
 
 /// Returns whether the next words are `OR REPLACE [DIRECTED] PROCEDURE`.
 pub(super) fn is_replacement(tokens: &Tokens<'_>) -> bool {
-    let is_kind = |token| is_word(token, "PROCEDURE") || is_word(token, "DIRECTED");
-    tokens.peek_words("OR", "REPLACE") && tokens.statement().nth(2).is_some_and(is_kind)
+    tokens.is_next("OR REPLACE PROCEDURE") || tokens.is_next("OR REPLACE DIRECTED")
 }
 
 /// Parses `[OR REPLACE] [DIRECTED] PROCEDURE [name [(parameters)]] [clauses]` after `CREATE`. DIRECTED may
 /// also appear as a clause.
 pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let replaces = tokens.accept_word("OR") && tokens.accept_word("REPLACE");
-    let mut directed = tokens.accept_word("DIRECTED");
+    let replaces = tokens.accept("OR") && tokens.accept("REPLACE");
+    let mut directed = tokens.accept("DIRECTED");
     // Compound procedures are treated like any other class-based procedure.
-    tokens.accept_word("COMPOUND");
-    tokens.expect_word("PROCEDURE")?;
+    tokens.accept("COMPOUND");
+    tokens.expect("PROCEDURE")?;
     let start = tokens.at();
-    let unnamed = tokens.peek_words("PARTITION", "ON")
-        || tokens.peek_words("FROM", "CLASS")
-        || tokens.peek_words("DIRECTED", "FROM")
-        || tokens.peek_words("DIRECTED", "ALLOW")
-        || (tokens.peek_word("ALLOW") && matches!(tokens.peek_second(), Token::Word(_)));
+    let unnamed = tokens.is_next("PARTITION ON")
+        || tokens.is_next("FROM CLASS")
+        || tokens.is_next("DIRECTED FROM")
+        || tokens.is_next("DIRECTED ALLOW")
+        || (tokens.is_next("ALLOW") && tokens.peek_second().is_name());
     // Skip a Java-style package prefix.
-    while !unnamed && *tokens.peek_second() == Token::Period {
+    while !unnamed && tokens.peek_second().is(".") {
         tokens.name("a procedure name")?;
-        tokens.skip();
+        tokens.take();
     }
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure name")?) };
     let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
     let (mut plpgsql, mut has_language) = (plpgsql::signature(tokens)?, false);
     loop {
-        if tokens.accept_word("PARTITION") {
+        if tokens.accept("PARTITION") {
             partition = Some(partition_on(tokens, plpgsql.as_ref())?);
-            if tokens.accept_word("AND") {
+            if tokens.accept("AND") {
                 let message = "a two-partition procedure (AND ON TABLE) runs as a multi-partition procedure";
                 tokens.warn(start, message.to_string());
                 partition_on(tokens, plpgsql.as_ref())?;
                 partition = None;
             }
-        } else if tokens.accept_word("DIRECTED") {
+        } else if tokens.accept("DIRECTED") {
             directed = true;
-        } else if tokens.accept_word("ALLOW") {
+        } else if tokens.accept("ALLOW") {
             allow = roles(tokens)?;
-        } else if tokens.accept_word("LANGUAGE") {
+        } else if tokens.accept("LANGUAGE") {
             has_language = true;
             plpgsql::language(tokens)?;
-        } else if tokens.accept_word("SECURITY") {
+        } else if tokens.accept("SECURITY") {
             // A caller never needs privileges on the tables that a procedure uses.
-            tokens.expect_word("DEFINER")?;
-        } else if class.is_none() && sql.is_none() && tokens.accept_word("FROM") {
-            tokens.expect_word("CLASS")?;
+            tokens.expect("DEFINER")?;
+        } else if class.is_none() && sql.is_none() && tokens.accept("FROM") {
+            tokens.expect("CLASS")?;
             class = Some(tokens.dotted_name("a class name")?);
-        } else if class.is_none() && sql.is_none() && tokens.accept_word("AS") {
+        } else if class.is_none() && sql.is_none() && tokens.accept("AS") {
             sql = Some(match &mut plpgsql {
                 Some(procedure) => plpgsql::body(tokens, procedure)?,
                 None => body(tokens)?,
             });
-        } else if tokens.at_end() || *tokens.peek() == Token::SemiColon {
+        } else if tokens.at_end() || tokens.is_next(";") {
             break;
         } else {
             return Err(tokens.expected("PARTITION ON, ALLOW, FROM CLASS, AS or `;`"));
@@ -107,14 +104,17 @@ pub(super) fn partition_on(
     tokens: &mut Tokens<'_>,
     signature: Option<&Plpgsql>,
 ) -> Result<PartitionOn, DdlError> {
-    tokens.expect_word("ON")?;
-    tokens.expect_word("TABLE")?;
+    tokens.expect("ON")?;
+    tokens.expect("TABLE")?;
     let table = tokens.name("a table name")?;
-    tokens.expect_word("COLUMN")?;
+    tokens.expect("COLUMN")?;
     let column = tokens.name("a column name")?;
     let mut parameter = 0;
-    let has_parameter = tokens.accept_word("PARAMETER");
-    if let (true, Some(signature), Token::Word(_)) = (has_parameter, signature, tokens.peek()) {
+    let has_parameter = tokens.accept("PARAMETER");
+    if let Some(signature) = signature
+        && has_parameter
+        && tokens.peek().is_name()
+    {
         let error = tokens.expected("the name of an IN or INOUT parameter");
         let name = plpgsql::parameter_name(tokens)?;
         parameter = signature.inputs().position(|input| input.name == name).ok_or(error)? as u64;
@@ -132,22 +132,22 @@ pub(super) fn partition_on(
 /// Reads a procedure body: a single statement or a `BEGIN … END` block.
 fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
     let start = tokens.start_byte();
-    if tokens.accept_word("BEGIN") {
+    if tokens.accept("BEGIN") {
         // An END inside parentheses belongs to a nested CASE or to TIME_WINDOW.
         let (mut open_blocks, mut brackets) = (1, 0_usize);
         while open_blocks > 0 {
             if tokens.at_end() {
                 return Err(tokens.expected("END"));
             }
-            match tokens.peek() {
-                Token::LParen => brackets += 1,
-                Token::RParen => brackets = brackets.saturating_sub(1),
-                Token::SemiColon => brackets = 0,
-                _ if brackets == 0 && tokens.peek_word("CASE") => open_blocks += 1,
-                _ if brackets == 0 && tokens.peek_word("END") => open_blocks -= 1,
+            match tokens.peek().text {
+                "(" => brackets += 1,
+                ")" => brackets = brackets.saturating_sub(1),
+                ";" => brackets = 0,
+                _ if brackets == 0 && tokens.is_next("CASE") => open_blocks += 1,
+                _ if brackets == 0 && tokens.is_next("END") => open_blocks -= 1,
                 _ => {}
             }
-            tokens.skip();
+            tokens.take();
         }
         return Ok(tokens.text_from(start).to_owned());
     }

@@ -1,10 +1,13 @@
 //! Parses a script past its syntax errors, so that all of them can be reported at once.
 
 use super::{
-    super::{DdlError, statement::Statement, tokens::Tokens},
+    super::{
+        DdlError,
+        statement::Statement,
+        tokens::{Tokens, tokenize, upper_name},
+    },
     UnsupportedObjects, next_statement, table,
 };
-use sqlparser::tokenizer::Token;
 
 /// The result of parsing one statement.
 pub(in super::super) struct Attempt {
@@ -17,23 +20,21 @@ pub(in super::super) struct Attempt {
 pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<Attempt>, DdlError> {
     let mut unsupported = UnsupportedObjects::default();
     let text = unsupported.skipped.extract_ddl(text, true);
-    let tokens = &mut Tokens::new(&text)?;
+    let all = tokenize(&text)?;
+    let tokens = &mut Tokens::new(&text, &all);
     let (mut attempts, mut failures) = (Vec::new(), 0);
     loop {
-        while tokens.accept(&Token::SemiColon) {}
+        while tokens.accept(";") {}
         if tokens.at_end() || failures == errors_max {
             return Ok(attempts);
         }
-        let words = tokens.statement().filter_map(|token| match token {
-            Token::Word(word) => Some(word.value.to_ascii_uppercase()),
-            _ => None,
-        });
+        let words = tokens.statement().filter_map(upper_name);
         let (words, start) = (Vec::from_iter(words), tokens.mark());
         let result = next_statement(tokens, Some(&mut unsupported)).map_err(|first| {
             tokens.rewind(start);
             failures += 1;
             let mut errors = vec![first];
-            if tokens.peek_words("CREATE", "TABLE") || tokens.peek_words("CREATE", "STREAM") {
+            if tokens.is_next("CREATE TABLE") || tokens.is_next("CREATE STREAM") {
                 column_errors(tokens, &mut errors, errors_max);
             }
             skip_to_next_statement(tokens);
@@ -47,16 +48,13 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
 fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max: usize) {
     let (first, mut depth, mut is_column_list) = ((errors[0].line, errors[0].column), 0, true);
     while tokens.statement().next().is_some() && errors.len() < errors_max {
-        let (token, at) = (tokens.peek().clone(), tokens.at());
+        let at = tokens.at();
         let is_past_first = (at.line, at.column) >= first;
-        is_column_list &= depth > 0 || !tokens.peek_word("KEY") && !tokens.peek_word("VALUE");
-        tokens.skip();
-        match token {
-            Token::LParen => depth += 1,
-            Token::RParen => (depth, is_column_list) = (depth - 1, true),
-            Token::Comma
-                if depth == 1 && is_past_first && is_column_list && *tokens.peek() != Token::RParen =>
-            {
+        is_column_list &= depth > 0 || !tokens.is_next("KEY") && !tokens.is_next("VALUE");
+        match tokens.take().text {
+            "(" => depth += 1,
+            ")" => (depth, is_column_list) = (depth - 1, true),
+            "," if depth == 1 && is_past_first && is_column_list && !tokens.is_next(")") => {
                 let start = tokens.mark();
                 errors.extend(table::list_item(tokens, &mut Vec::new(), &mut Default::default()).err());
                 tokens.rewind(start);
@@ -73,10 +71,8 @@ fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max
 fn skip_to_next_statement(tokens: &mut Tokens<'_>) {
     loop {
         tokens.skip_statement();
-        tokens.skip();
-        if tokens.at_end()
-            || ["CREATE", "PARTITION", "ALTER", "DROP"].iter().any(|word| tokens.peek_word(word))
-        {
+        tokens.take();
+        if tokens.at_end() || tokens.peek().is_any(&["CREATE", "PARTITION", "ALTER", "DROP"]) {
             return;
         }
     }

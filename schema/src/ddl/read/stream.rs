@@ -16,11 +16,11 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
     let name = tokens.name("a stream name")?;
     let (mut partition_column, mut topic) = (None, None);
     loop {
-        if tokens.accept_word("PARTITION") {
-            tokens.expect_word("ON")?;
-            tokens.expect_word("COLUMN")?;
+        if tokens.accept("PARTITION") {
+            tokens.expect("ON")?;
+            tokens.expect("COLUMN")?;
             partition_column = Some(tokens.name("a column name")?);
-        } else if tokens.accept_word("EXPORT") {
+        } else if tokens.accept("EXPORT") {
             topic = export(tokens)?.or(topic);
         } else {
             break;
@@ -36,21 +36,21 @@ pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErr
 /// Parses the rest of an `EXPORT` clause. Returns `None` for a TARGET, because export targets are defined in
 /// the configuration.
 fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
-    tokens.expect_word("TO")?;
-    if tokens.accept_word("TARGET") {
+    tokens.expect("TO")?;
+    if tokens.accept("TARGET") {
         tokens.name("a target name")?;
         return Ok(None);
     }
-    if !tokens.accept_word("TOPIC") {
+    if !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
     let name = tokens.name_as_written("a topic name")?;
     let (mut key, mut value) = (Vec::new(), Vec::new());
-    let with = tokens.accept_word("WITH");
-    if with && tokens.accept_word("KEY") {
+    let with = tokens.accept("WITH");
+    if with && tokens.accept("KEY") {
         key = column_names(tokens)?;
     }
-    if with && tokens.accept_word("VALUE") {
+    if with && tokens.accept("VALUE") {
         value = column_names(tokens)?;
     }
     if with && key.is_empty() && value.is_empty() {

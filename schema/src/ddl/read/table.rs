@@ -1,7 +1,5 @@
 //! Parses `CREATE TABLE`, including constraints and `USING TTL`.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError, DdlErrorKind,
@@ -15,14 +13,14 @@ use crate::catalog::Ttl;
 
 pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let (name, spelling) = tokens.spelled_name("a table name")?;
-    if *tokens.peek() == Token::Period && tokens.is_postgresql() {
+    if tokens.is_next(".") && tokens.is_postgresql() {
         return Err(DdlErrorKind::Unsupported
             .at(name.at, format!("schema {} is not supported; use public", name.text)));
     }
     let mut migrates = destination(tokens, &name)?;
     let (columns, Constraints { keys, checks }) = column_list(tokens)?;
-    let tiered = tokens.accept_word("TIERED");
-    let ttl = if tokens.accept_word("USING") { Some(ttl(tokens)?) } else { None };
+    let tiered = tokens.accept("TIERED");
+    let ttl = if tokens.accept("USING") { Some(ttl(tokens)?) } else { None };
     migrates |= destination(tokens, &name)?;
     Ok(Statement::CreateTable(CreateTable { name, spelling, columns, keys, checks, ttl, tiered, migrates }))
 }
@@ -30,20 +28,20 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
 /// (…)]]` clause with a warning. Returns `true` for MIGRATE.
 pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
-    let (at, migrates) = (tokens.at(), tokens.accept_word("MIGRATE"));
-    if !migrates && !tokens.accept_word("EXPORT") {
+    let (at, migrates) = (tokens.at(), tokens.accept("MIGRATE"));
+    if !migrates && !tokens.accept("EXPORT") {
         return Ok(false);
     }
-    tokens.expect_word("TO")?;
-    if !tokens.accept_word("TARGET") && !tokens.accept_word("TOPIC") {
+    tokens.expect("TO")?;
+    if !tokens.accept("TARGET") && !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
     let (table, target) = (&table.text, tokens.name("a target name")?.text);
-    while tokens.accept_word("ON") || tokens.accept(&Token::Comma) {
+    while tokens.accept("ON") || tokens.accept(",") {
         tokens.name("INSERT, DELETE, UPDATE, UPDATE_OLD or UPDATE_NEW")?;
     }
-    tokens.accept_word("WITH");
-    while tokens.accept_word("KEY") || tokens.accept_word("VALUE") {
+    tokens.accept("WITH");
+    while tokens.accept("KEY") || tokens.accept("VALUE") {
         column_names(tokens)?;
     }
     let message = match migrates {
@@ -83,13 +81,13 @@ pub(super) fn list_item(
 pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
     const WORDS: [&str; 7] = ["CONSTRAINT", "PRIMARY", "UNIQUE", "ASSUMEUNIQUE", "FOREIGN", "CHECK", "LIMIT"];
     // Most of these words are also valid column names, so check the token that follows.
-    WORDS.iter().any(|word| tokens.peek_word(word))
-        && (matches!(tokens.peek_second(), Token::LParen)
-            || tokens.peek_word("CONSTRAINT")
-            || tokens.peek_second_word("NULLS")
-            || tokens.peek_words("PRIMARY", "KEY")
-            || tokens.peek_words("FOREIGN", "KEY")
-            || tokens.peek_words("LIMIT", "PARTITION"))
+    tokens.peek().is_any(&WORDS)
+        && (tokens.peek_second().is("(")
+            || tokens.is_next("CONSTRAINT")
+            || tokens.peek_second().is("NULLS")
+            || tokens.is_next("PRIMARY KEY")
+            || tokens.is_next("FOREIGN KEY")
+            || tokens.is_next("LIMIT PARTITION"))
 }
 
 /// Parses `[CONSTRAINT name] {PRIMARY KEY | UNIQUE | ASSUMEUNIQUE | CHECK} (…)` and appends it to
@@ -101,11 +99,11 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
         constraints.checks.push(check);
         return Ok(());
     }
-    if tokens.peek_word("CHECK") && tokens.is_postgresql() {
+    if tokens.is_next("CHECK") && tokens.is_postgresql() {
         let message = "this form of CHECK is not supported; write CHECK (condition), without options";
         return Err(DdlErrorKind::Unsupported.at(at, message));
     }
-    if ["FOREIGN", "CHECK", "LIMIT"].iter().any(|word| tokens.peek_word(word)) {
+    if tokens.peek().is_any(&["FOREIGN", "CHECK", "LIMIT"]) {
         columns::skip_constraint(tokens, &[]);
         return Ok(());
     }
@@ -119,25 +117,23 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
 
 /// Parses `TTL n [unit] ON COLUMN c [BATCH_SIZE n] [MAX_FREQUENCY n]` after `USING`.
 pub(super) fn ttl(tokens: &mut Tokens<'_>) -> Result<TtlClause, DdlError> {
-    tokens.expect_word("TTL")?;
+    tokens.expect("TTL")?;
     let at = tokens.at();
     let period = tokens.number("a number")?;
     const UNITS: [(&str, i64); 4] = [("SECOND", 1), ("MINUTE", 60), ("HOUR", 3600), ("DAY", 86_400)];
-    let unit = UNITS
-        .into_iter()
-        .find(|(unit, _)| tokens.accept_word(unit) || tokens.accept_word(&format!("{unit}S")));
+    let unit = UNITS.into_iter().find(|(unit, _)| tokens.accept(unit) || tokens.accept(&format!("{unit}S")));
     let unit_us = unit.map_or(1, |(_, seconds)| seconds) * 1_000_000;
-    if unit.is_none() && !tokens.peek_word("ON") {
+    if unit.is_none() && !tokens.is_next("ON") {
         return Err(tokens.expected("SECONDS, MINUTES, HOURS, DAYS or ON"));
     }
-    tokens.expect_word("ON")?;
-    tokens.expect_word("COLUMN")?;
+    tokens.expect("ON")?;
+    tokens.expect("COLUMN")?;
     let column = tokens.name("a column name")?;
     let (mut batch_size, mut max_frequency) = Ttl::DEFAULT_PACE;
     loop {
-        if tokens.accept_word("BATCH_SIZE") {
+        if tokens.accept("BATCH_SIZE") {
             batch_size = positive(tokens)?;
-        } else if tokens.accept_word("MAX_FREQUENCY") {
+        } else if tokens.accept("MAX_FREQUENCY") {
             max_frequency = positive(tokens)?;
         } else {
             return Ok(TtlClause { period, unit_us, at, column, batch_size, max_frequency });

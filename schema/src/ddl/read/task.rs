@@ -1,7 +1,5 @@
 //! Parses `CREATE TASK`, `ALTER TASK` and `CREATE ROLE`.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError,
@@ -15,10 +13,10 @@ use crate::task::{Cron, ErrorAction, Schedule, TaskScope};
 /// Parses `name ON SCHEDULE schedule PROCEDURE p [WITH (…)] [clauses]` after `CREATE TASK`.
 pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name("a task name")?;
-    tokens.expect_word("ON")?;
-    tokens.expect_word("SCHEDULE")?;
+    tokens.expect("ON")?;
+    tokens.expect("SCHEDULE")?;
     let schedule = schedule(tokens)?;
-    tokens.expect_word("PROCEDURE")?;
+    tokens.expect("PROCEDURE")?;
     let procedure = tokens.dotted_name("the name of a non-system procedure")?;
     let mut task = CreateTask {
         name,
@@ -31,16 +29,16 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
         is_enabled: true,
     };
     loop {
-        if tokens.accept_word("WITH") {
+        if tokens.accept("WITH") {
             task.parameters = tokens.parenthesized_list(columns::literal)?;
         } else if let Some(action) = on_error(tokens)? {
             task.on_error = action;
-        } else if tokens.accept_word("RUN") {
-            tokens.expect_word("ON")?;
-            let scope = TaskScope::ALL.into_iter().find(|scope| tokens.accept_word(scope.word()));
+        } else if tokens.accept("RUN") {
+            tokens.expect("ON")?;
+            let scope = TaskScope::ALL.into_iter().find(|scope| tokens.accept(scope.word()));
             task.scope = scope.ok_or_else(|| tokens.expected("DATABASE, HOSTS or PARTITIONS"))?;
-        } else if tokens.accept_word("AS") {
-            tokens.expect_word("USER")?;
+        } else if tokens.accept("AS") {
+            tokens.expect("USER")?;
             task.user = Some(tokens.name_as_written("a user name")?.text);
         } else if let Some(is_enabled) = enable_or_disable(tokens) {
             task.is_enabled = is_enabled;
@@ -54,7 +52,7 @@ pub(super) fn create_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError
 pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name("a task name")?;
     let is_enabled = enable_or_disable(tokens);
-    tokens.accept_word("ALTER");
+    tokens.accept("ALTER");
     let on_error = on_error(tokens)?;
     if is_enabled.is_none() && on_error.is_none() {
         return Err(tokens.expected("ENABLE, DISABLE or ALTER ON ERROR"));
@@ -63,32 +61,32 @@ pub(super) fn alter_task(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError>
 }
 
 fn enable_or_disable(tokens: &mut Tokens<'_>) -> Option<bool> {
-    let found = [("ENABLE", true), ("DISABLE", false)].into_iter().find(|(word, _)| tokens.accept_word(word));
+    let found = [("ENABLE", true), ("DISABLE", false)].into_iter().find(|(word, _)| tokens.accept(word));
     found.map(|(_, is_enabled)| is_enabled)
 }
 
 fn on_error(tokens: &mut Tokens<'_>) -> Result<Option<ErrorAction>, DdlError> {
-    if !tokens.accept_word("ON") {
+    if !tokens.accept("ON") {
         return Ok(None);
     }
-    tokens.expect_word("ERROR")?;
-    let action = ErrorAction::ALL.into_iter().find(|action| tokens.accept_word(action.word()));
+    tokens.expect("ERROR")?;
+    let action = ErrorAction::ALL.into_iter().find(|action| tokens.accept(action.word()));
     action.map(Some).ok_or_else(|| tokens.expected("LOG, IGNORE or STOP"))
 }
 
 fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
-    if tokens.accept_word("DELAY") {
+    if tokens.accept("DELAY") {
         return interval_ms(tokens).map(|ms| Schedule::Delay { ms });
     }
-    if tokens.accept_word("EVERY") {
+    if tokens.accept("EVERY") {
         return interval_ms(tokens).map(|ms| Schedule::Every { ms });
     }
-    if !tokens.accept_word("CRON") {
+    if !tokens.accept("CRON") {
         return Err(tokens.expected("DELAY, EVERY or CRON"));
     }
     let (at, start) = (tokens.at(), tokens.start_byte());
-    while !tokens.peek_word("PROCEDURE") && !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
-        tokens.skip();
+    while !tokens.is_next("PROCEDURE") && !matches!(tokens.peek().text, ";" | "") {
+        tokens.take();
     }
     let cron = Cron::parse(tokens.text_from(start).trim_matches('\''));
     cron.map(Schedule::Cron).map_err(|reason| DdlError::at(at, reason))
@@ -97,11 +95,11 @@ fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
 fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
     const MS_MAX: u64 = 100 * 366 * 86_400_000;
     let (at, count) = (tokens.at(), tokens.number("a number")?);
-    let is_next = |unit: &str| tokens.peek_word(unit) || tokens.peek_word(unit.trim_end_matches('S'));
+    let is_next = |unit: &str| tokens.is_next(unit) || tokens.is_next(unit.trim_end_matches('S'));
     let Some((_, unit_ms)) = Schedule::UNITS.into_iter().find(|(unit, _)| is_next(unit)) else {
         return Err(tokens.expected("MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS"));
     };
-    tokens.skip();
+    tokens.take();
     let ms = count.checked_mul(unit_ms as u64).filter(|ms| (1..=MS_MAX).contains(ms));
     ms.map(|ms| ms as i64)
         .ok_or_else(|| DdlError::at(at, "interval must be between 1 millisecond and 100 years"))
@@ -110,9 +108,9 @@ fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
 /// Parses `name [WITH permission, …]` after `CREATE ROLE`.
 pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let (name, mut permissions) = (tokens.name_as_written("a role name")?, Vec::new());
-    if tokens.accept_word("WITH") {
+    if tokens.accept("WITH") {
         permissions.push(tokens.name("a permission")?);
-        while tokens.accept(&Token::Comma) {
+        while tokens.accept(",") {
             permissions.push(tokens.name("a permission")?);
         }
     }

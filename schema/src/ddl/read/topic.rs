@@ -1,7 +1,5 @@
 //! Parses both of VoltDB's `CREATE TOPIC` syntaxes: with `KEYS` and `FORMAT` clauses, or with `PROPERTIES`.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError,
@@ -13,13 +11,13 @@ use super::{
 
 /// Parses `[OPAQUE [PARTITIONED]] TOPIC [USING STREAM] name [clauses]` after `CREATE`.
 pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let opaque = tokens.accept_word("OPAQUE");
-    let partitioned = opaque && tokens.accept_word("PARTITIONED");
-    tokens.expect_word("TOPIC")?;
-    let using_stream = tokens.peek_words("USING", "STREAM");
+    let opaque = tokens.accept("OPAQUE");
+    let partitioned = opaque && tokens.accept("PARTITIONED");
+    tokens.expect("TOPIC")?;
+    let using_stream = tokens.is_next("USING STREAM");
     if using_stream {
-        tokens.skip();
-        tokens.skip();
+        tokens.take();
+        tokens.take();
     }
     let name = tokens.name_as_written("a topic name")?;
     let mut topic = CreateTopic {
@@ -40,23 +38,20 @@ pub(super) fn create_topic(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 /// Parses one clause into `topic`. Returns `false` if there are no more clauses.
 fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlError> {
     let at = tokens.at();
-    if tokens.accept_word("EXECUTE") {
-        tokens.expect_word("PROCEDURE")?;
+    if tokens.accept("EXECUTE") {
+        tokens.expect("PROCEDURE")?;
         topic.procedure = Some(tokens.dotted_name("a procedure name")?);
-    } else if tokens.accept_word("ALLOW") {
+    } else if tokens.accept("ALLOW") {
         topic.allow = roles(tokens)?;
-    } else if tokens.accept_word("PROFILE") {
+    } else if tokens.accept("PROFILE") {
         topic.profile = Some(tokens.name_as_written("a profile name")?.text);
-    } else if tokens.accept_word("FORMAT") {
+    } else if tokens.accept("FORMAT") {
         let value = tokens.name_as_written("avro, csv, json or protobuf")?.text.to_ascii_lowercase();
         topic.properties.push(Property { name: "topic.format".to_owned(), value, at });
-    } else if tokens.accept_word("KEYS") || tokens.accept_word("KEY") {
-        topic.keys = if *tokens.peek() == Token::LParen {
-            column_names(tokens)?
-        } else {
-            vec![tokens.name("a column name")?]
-        };
-    } else if tokens.accept_word("PROPERTIES") {
+    } else if tokens.accept("KEYS") || tokens.accept("KEY") {
+        topic.keys =
+            if tokens.is_next("(") { column_names(tokens)? } else { vec![tokens.name("a column name")?] };
+    } else if tokens.accept("PROPERTIES") {
         topic.properties.extend(tokens.parenthesized_list(property)?);
     } else {
         return Ok(false);
@@ -67,15 +62,14 @@ fn clause(tokens: &mut Tokens<'_>, topic: &mut CreateTopic) -> Result<bool, DdlE
 /// Parses `name = value`. The value is a quoted string, or extends to the next comma or closing parenthesis.
 fn property(tokens: &mut Tokens<'_>) -> Result<Property, DdlError> {
     let name = tokens.dotted_name("a property name")?;
-    tokens.expect(&Token::Eq)?;
-    if let Token::SingleQuotedString(text) = tokens.peek() {
-        let value = text.clone();
-        tokens.skip();
+    tokens.expect("=")?;
+    if let Some(value) = tokens.peek().plain_string() {
+        tokens.take();
         return Ok(Property { name: name.text, value, at: name.at });
     }
     let start = tokens.start_byte();
-    while !matches!(tokens.peek(), Token::Comma | Token::RParen | Token::SemiColon | Token::EOF) {
-        tokens.skip();
+    while !matches!(tokens.peek().text, "," | ")" | ";" | "") {
+        tokens.take();
     }
     if tokens.start_byte() == start {
         return Err(tokens.expected("a property value"));

@@ -1,14 +1,13 @@
 //! DDL for unsupported VoltDB features: Java classes and functions, geography, database replication and row
 //! migration. These objects are skipped and reported by name, as are the objects that depend on them.
 
-use sqlparser::tokenizer::Token;
-
 use super::super::{
     DdlError, Position,
     script::SkippedStatements,
     statement::{DropKind, Name, Statement, TableChange},
-    tokens::{Tokens, is_word, tokenize},
+    tokens::{Tokens, upper_name},
 };
+use crate::lexer::Lexer;
 
 const GEOGRAPHY: [&str; 17] = [
     "AREA",
@@ -47,24 +46,24 @@ impl UnsupportedObjects {
         let (at, start) = (tokens.at(), tokens.mark());
         let has = |first: &str, second: &str| {
             let pairs = tokens.statement().zip(tokens.statement().skip(1));
-            pairs.into_iter().any(|(left, right)| is_word(left, first) && is_word(right, second))
+            pairs.into_iter().any(|(left, right)| left.is(first) && right.is(second))
         };
-        let (words, effect) = if tokens.peek_words("CREATE", "FUNCTION") {
+        let (words, effect) = if tokens.is_next("CREATE FUNCTION") {
             if tokens.is_live && !has("FROM", "METHOD") {
                 return Ok(false);
             }
             (2, "the function cannot be called from SQL")
-        } else if tokens.peek_words("CREATE", "AGGREGATE") {
+        } else if tokens.is_next("CREATE AGGREGATE") {
             (3, "the function cannot be called from SQL")
-        } else if tokens.peek_words("CREATE", "TASK") && has("FROM", "CLASS") {
+        } else if tokens.is_next("CREATE TASK") && has("FROM", "CLASS") {
             (2, "tasks cannot use Java classes; use ON SCHEDULE … PROCEDURE … instead")
-        } else if tokens.peek_words("DR", "TABLE") {
+        } else if tokens.is_next("DR TABLE") {
             (2, "replication to other databases is not supported; within a cluster, every node has all rows")
-        } else if tokens.peek_words("EXPORT", "TABLE") {
+        } else if tokens.is_next("EXPORT TABLE") {
             (2, "tables cannot be exported this way; use CREATE STREAM instead")
-        } else if tokens.peek_words("IMPORT", "CLASS") {
+        } else if tokens.is_next("IMPORT CLASS") {
             (2, "Java classes are not supported")
-        } else if tokens.peek_words("DROP", "FUNCTION") {
+        } else if tokens.is_next("DROP FUNCTION") {
             let is_conditional = has("IF", "EXISTS");
             if tokens.is_postgresql() && !is_conditional {
                 return Err(tokens.unsupported("DROP FUNCTION"));
@@ -73,7 +72,9 @@ impl UnsupportedObjects {
         } else {
             return Ok(false);
         };
-        (0..words).for_each(|_| tokens.skip());
+        for _ in 0..words {
+            tokens.take();
+        }
         if words > 0 {
             let name = tokens.dotted_name("a name")?.text.to_ascii_uppercase();
             let subject = tokens.normalized_text_from(start);
@@ -133,10 +134,9 @@ impl UnsupportedObjects {
 
     /// Records the object as skipped and returns `None` if `sql` uses an unsupported feature.
     fn check_supported(&mut self, kind: &str, name: &Name, sql: &str) -> Option<()> {
-        let words = tokenize(sql);
-        let need = words.iter().zip(words.iter().skip(1)).find_map(|pair| match pair {
-            (Token::Word(word), Token::LParen) => {
-                let called = word.value.to_ascii_uppercase();
+        let need = Lexer::new(sql).zip(Lexer::new(sql).skip(1)).find_map(|pair| match pair {
+            (left, right) if right.is("(") => {
+                let called = upper_name(&left)?;
                 let effect = match () {
                     () if self.functions.contains(&called) => "Java functions are not supported",
                     () if GEOGRAPHY.contains(&called.as_str()) => "geospatial functions are not supported",
@@ -144,7 +144,7 @@ impl UnsupportedObjects {
                 };
                 Some((called, effect))
             }
-            (left, right) => (is_word(left, "MIGRATE") && is_word(right, "FROM"))
+            (left, right) => (left.is("MIGRATE") && right.is("FROM"))
                 .then(|| ("MIGRATE".to_string(), "row migration is not supported")),
         });
         let Some((needed, effect)) = need else { return Some(()) };

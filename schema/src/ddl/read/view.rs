@@ -1,13 +1,11 @@
 //! Parses `CREATE VIEW`. An aggregation over a single table or stream becomes a materialized view. Any other
 //! query is stored as text and becomes a virtual view.
 
-use sqlparser::tokenizer::Token;
-
 use super::{
     super::{
         DdlError, Dialect,
         statement::{CreateQueryView, CreateView, Expr, ExprKind, Item, Name, Statement},
-        tokens::{Tokens, is_word, mixed_case},
+        tokens::{Tokens, mixed_case},
     },
     expression::expression,
     names::column_names,
@@ -18,11 +16,11 @@ use super::{
 pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<Statement, DdlError> {
     let name = tokens.name("a view name")?;
     table::destination(tokens, &name)?;
-    let column_names = if *tokens.peek() == Token::LParen { column_names(tokens)? } else { Vec::new() };
-    let is_marked = is_virtual && tokens.accept_words(&["USING", "POSTGRESQL"]);
+    let column_names = if tokens.is_next("(") { column_names(tokens)? } else { Vec::new() };
+    let is_marked = is_virtual && tokens.accept("USING POSTGRESQL");
     let dialect = if is_marked { Dialect::PostgreSql } else { tokens.dialect };
-    tokens.expect_word("AS")?;
-    if !tokens.peek_word("SELECT") && !tokens.peek_word("WITH") && *tokens.peek() != Token::LParen {
+    tokens.expect("AS")?;
+    if !tokens.is_next("SELECT") && !tokens.is_next("WITH") && !tokens.is_next("(") {
         return Err(tokens.expected("SELECT"));
     }
     let (mark, start) = (tokens.mark(), tokens.start_byte());
@@ -45,33 +43,32 @@ fn materialized_view(
 ) -> Result<CreateView, DdlError> {
     let start = tokens.start_byte();
     tokens.query_mismatch = None;
-    if tokens.is_postgresql() && tokens.statement().any(|it| is_word(it, "CAST") || mixed_case(it).is_some())
-    {
+    if tokens.is_postgresql() && tokens.statement().any(|it| it.is("CAST") || mixed_case(it).is_some()) {
         return Err(tokens.unsupported("a cast or a mixed-case name in a materialized view"));
     }
-    tokens.expect_word("SELECT")?;
-    if tokens.peek_word("DISTINCT") {
+    tokens.expect("SELECT")?;
+    if tokens.is_next("DISTINCT") {
         return Err(tokens.unsupported("SELECT DISTINCT in a materialized view (use GROUP BY instead)"));
     }
     let items = comma_separated(tokens, item)?;
-    tokens.expect_word("FROM")?;
+    tokens.expect("FROM")?;
     let source = tokens.name("a table or stream name")?;
     let source_alias = source_alias(tokens)?;
-    let filter = match tokens.accept_word("WHERE").then(|| expression(tokens)).transpose()? {
+    let filter = match tokens.accept("WHERE").then(|| expression(tokens)).transpose()? {
         Some(Expr { kind: ExprKind::And(conditions), .. }) => conditions,
         condition => condition.into_iter().collect(),
     };
     let mut groups = Vec::new();
-    if tokens.accept_word("GROUP") {
-        tokens.expect_word("BY")?;
+    if tokens.accept("GROUP") {
+        tokens.expect("BY")?;
         groups = comma_separated(tokens, expression)?;
     }
     let sql = tokens.text_from(start).to_owned();
-    if tokens.accept_word("USING") {
+    if tokens.accept("USING") {
         let at = table::ttl(tokens)?.at;
         tokens.warn(at, format!("the TTL of view {} is ignored: its groups do not expire", name.text));
     }
-    if !matches!(tokens.peek(), Token::SemiColon | Token::EOF) {
+    if !matches!(tokens.peek().text, ";" | "") {
         return Err(tokens.unsupported(&format!("{} in a materialized view", tokens.found())));
     }
     match tokens.query_mismatch.take() {
@@ -100,7 +97,7 @@ pub(super) fn comma_separated<T>(
     mut parse_item: impl FnMut(&mut Tokens<'_>) -> Result<T, DdlError>,
 ) -> Result<Vec<T>, DdlError> {
     let mut all = vec![parse_item(tokens)?];
-    while tokens.accept(&Token::Comma) {
+    while tokens.accept(",") {
         all.push(parse_item(tokens)?);
     }
     Ok(all)
@@ -109,11 +106,10 @@ pub(super) fn comma_separated<T>(
 fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
     const JOINS: [&str; 6] = ["JOIN", "INNER", "LEFT", "RIGHT", "FULL", "CROSS"];
     const CLAUSES: [&str; 6] = ["WHERE", "GROUP", "HAVING", "ORDER", "LIMIT", "UNION"];
-    let has_alias = tokens.accept_word("AS")
-        || matches!(tokens.peek(), Token::Word(_))
-            && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.peek_word(word));
+    let has_alias = tokens.accept("AS")
+        || tokens.peek().is_name() && !JOINS.iter().chain(&CLAUSES).any(|word| tokens.is_next(word));
     let alias = has_alias.then(|| tokens.name("an alias")).transpose()?;
-    if *tokens.peek() == Token::Comma || JOINS.iter().any(|word| tokens.peek_word(word)) {
+    if tokens.is_next(",") || tokens.peek().is_any(&JOINS) {
         return Err(tokens.unsupported("a materialized view over more than one table"));
     }
     Ok(alias)
@@ -122,8 +118,7 @@ fn source_alias(tokens: &mut Tokens<'_>) -> Result<Option<Name>, DdlError> {
 /// Parses a SELECT item: an expression with an optional alias.
 fn item(tokens: &mut Tokens<'_>) -> Result<Item, DdlError> {
     let expr = expression(tokens)?;
-    let has_alias =
-        tokens.accept_word("AS") || (matches!(tokens.peek(), Token::Word(_)) && !tokens.peek_word("FROM"));
+    let has_alias = tokens.accept("AS") || (tokens.peek().is_name() && !tokens.is_next("FROM"));
     let alias = if has_alias { Some(tokens.name("an alias")?) } else { None };
     Ok(Item { expr, alias })
 }
