@@ -144,9 +144,9 @@ fn spawn_tasks(
         SystemState::new(contexts::system_procedures(core, services, volt_context.clients.clone()));
     let admin = contexts::http_admin(core, services, leader_tasks.kafka.clone());
     let http_context = contexts::http(core, services);
-    let routes =
+    let mut routes =
         tollgate_api_http::routes(&http_context, system_state.clone(), admin.identity.addresses.http);
-    let routes = tollgate_api_http_admin::routes(&http_context, admin).merge(routes);
+    tollgate_api_http_admin::add_routes(&mut routes, &http_context, &admin);
 
     let mut sources = JoinSet::new();
     tokio::spawn(run_maintenance(core.clone(), services.status.process.clone(), leader_tasks.clone()));

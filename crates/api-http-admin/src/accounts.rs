@@ -2,13 +2,14 @@
 //! password verifiers.
 
 use crate::{
-    HttpContext, api_keys,
+    HttpContext,
     arguments::{Json, JsonBody, QueryParams, SecretBody},
     error::ApiError,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::{
     calls::system,
     security::{
@@ -19,22 +20,23 @@ use tollgate_node::{
 use tollgate_procedures::builtin::audit::{self, AuditEvent, AuditRead, AuditRow};
 use tollgate_registry::privileges::{Grant, Permission};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 const DEFAULT_AUDIT_LIMIT: u64 = 100;
 
 type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(users))
-        .routes(routes!(put_user, remove_user))
-        .routes(routes!(roles))
-        .routes(routes!(put_role, remove_role))
-        .merge(api_keys::routes())
-        .merge(crate::webhooks::routes())
-        .routes(routes!(audit_log))
+pub(crate) fn routes() -> Routes {
+    // Changes are declared as `Read` because they write their audit records in their own transactions.
+    vec![
+        route!(users, Read(Admin), Leader, Retry),
+        route!(roles, Read(Admin), Leader, Retry),
+        route!(put_user, Read(Admin), Leader, Retry),
+        route!(remove_user, Read(Admin), Leader, Retry),
+        route!(put_role, Read(Admin), Leader, Retry),
+        route!(remove_role, Read(Admin), Leader, Retry),
+        route!(audit_log, Read(Audit), Leader, Retry),
+    ]
 }
 
 /// A user account.

@@ -8,6 +8,7 @@ use axum::{Json, extract::State};
 use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::{calls::router::AdmissionError, runtime::snapshot_thread::SnapshotReport};
 use utoipa::ToSchema;
 
@@ -28,12 +29,19 @@ impl OperationLock {
     }
 }
 
+pub(crate) fn routes() -> Routes<(Arc<AdminContext>, OperationLock)> {
+    vec![
+        route!(snapshot, Change(Operate), AnyNode, NoRetry, is_for_operators = true),
+        route!(accept_clock, Change(Operate), AnyNode, NoRetry, is_for_operators = true),
+    ]
+}
+
 /// Take a snapshot of every partition
 #[utoipa::path(
     post, path = "/api/v1/admin/snapshot", operation_id = "take_snapshot", tag = "admin",
     responses((status = 200, description = "The size and duration of the snapshot", body = SnapshotReport))
 )]
-pub(crate) async fn snapshot(
+async fn snapshot(
     State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<SnapshotReport>, ApiError> {
     let permit = lock.begin("a snapshot is already in progress")?;
@@ -60,7 +68,7 @@ pub(crate) struct AcceptedClock {
     post, path = "/api/v1/admin/accept-clock", operation_id = "accept_clock", tag = "admin",
     responses((status = 200, description = "The accepted jump", body = AcceptedClock))
 )]
-pub(crate) async fn accept_clock(
+async fn accept_clock(
     State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
 ) -> Result<Json<AcceptedClock>, ApiError> {
     let accepted =

@@ -12,6 +12,7 @@ use axum::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::security::{
     Caller,
     accounts::Change,
@@ -20,12 +21,16 @@ use tollgate_node::security::{
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke))
+pub(crate) fn routes() -> Routes {
+    // Changes are declared as `Read` because they write their audit records in their own transactions.
+    vec![
+        route!(list, Read(Admin), Leader, Retry),
+        route!(create, Read(Admin), Leader, Retry),
+        route!(revoke, Read(Admin), Leader, Retry),
+    ]
 }
 
 /// An API key without its secret.

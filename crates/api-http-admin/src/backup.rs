@@ -27,6 +27,7 @@ use std::{
     task::{Context, Poll},
 };
 use tokio::sync::mpsc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_config::limits;
 use tollgate_node::calls::router::AdmissionError;
 use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
@@ -41,14 +42,19 @@ pub(crate) struct ContinuousBackup {
     status: Option<BackupStatus>,
 }
 
+pub(crate) fn routes() -> Routes<(Arc<AdminContext>, OperationLock)> {
+    vec![
+        route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true),
+        route!(send, Change(Backup), AnyNode, NoRetry, is_for_operators = true),
+    ]
+}
+
 /// Get the status of the continuous backup
 #[utoipa::path(
     get, path = "/api/v1/admin/backup", operation_id = "get_backup_status", tag = "admin",
     responses((status = 200, description = "The destination and status", body = ContinuousBackup))
 )]
-pub(crate) async fn show(
-    State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>,
-) -> Json<ContinuousBackup> {
+async fn show(State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>) -> Json<ContinuousBackup> {
     let to = context.config.backup.to.as_ref().map(ToString::to_string);
     Json(ContinuousBackup { to, status: BackupStatus::gather(&context.status) })
 }
@@ -78,7 +84,7 @@ enum Flag {
     request_body = Request,
     responses((status = 200, description = "The files", content((inline(Binary) = "application/octet-stream"))))
 )]
-pub(crate) async fn send(
+async fn send(
     State((context, lock)): State<(Arc<AdminContext>, OperationLock)>,
     QueryParams(options): QueryParams<BackupOptions>,
     JsonBody(request): JsonBody<Request>,

@@ -10,6 +10,7 @@ use crate::{
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::cases::{
     CaseAssign, CaseClose, CaseCursor, CaseDetail, CaseFilter, CaseGet, CasePage, CaseSort, CaseStatus,
     CaseSummary, CaseTakeNext, CasesList, PersonalFields, queues,
@@ -21,7 +22,6 @@ use tollgate_node::{
 use tollgate_registry::privileges::Permission;
 use tollgate_schema::suggest::did_you_mean;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// The maximum number of cases in a page or a verdict.
 const CASES_MAX: u16 = 200;
@@ -30,13 +30,14 @@ const TEXT_BYTES_MAX: usize = 1024;
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(list))
-        .routes(routes!(get))
-        .routes(routes!(take_next))
-        .routes(routes!(assign))
-        .routes(routes!(close))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(list, Read(Review), Leader, Retry),
+        route!(get, Read(Review), Leader, Retry),
+        route!(take_next, Change(Review), Leader, Retry),
+        route!(assign, Change(Review), Leader, Retry),
+        route!(close, Change(Review), Leader, Retry),
+    ]
 }
 
 pub(crate) fn unknown_case(id: &str) -> ApiError {

@@ -14,6 +14,10 @@ use axum::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::{collections::BTreeSet, num::NonZeroU32, sync::Arc};
+use tollgate_api_http::{
+    route,
+    routing::{Routes, Subject},
+};
 use tollgate_casework::{
     links::EntityLinks,
     masking,
@@ -37,7 +41,6 @@ use tollgate_rules::{
     },
 };
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// Maximum number of labels per transaction. The transaction blocks all partitions, so it must be short.
 const LABEL_BATCH_SIZE: usize = 200;
@@ -45,21 +48,22 @@ const LABEL_BATCH_SIZE: usize = 200;
 type AppState = State<Arc<HttpContext>>;
 type CurrentCaller = Extension<Caller>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(overview))
-        .routes(routes!(appeals))
-        .routes(routes!(statement))
-        .routes(routes!(add_entry))
-        .routes(routes!(appeal))
-        .routes(routes!(uphold))
-        .routes(routes!(revoke))
-        .routes(routes!(suppress))
-        .routes(routes!(suppressions))
-        .routes(routes!(label))
-        .routes(routes!(reviews))
-        .routes(routes!(review))
-        .routes(routes!(links))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(overview, Read(Decisions), Leader, Retry),
+        route!(appeals, Read(Review), Leader, Retry),
+        route!(statement, Read(Decisions), Leader, Retry, subject = Subject::Entity),
+        route!(add_entry, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(appeal, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(uphold, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(revoke, Change(Review), Leader, Retry, subject = Subject::Entity),
+        route!(suppressions, Read(Review), Leader, Retry),
+        route!(suppress, Change(Review), Leader, Retry),
+        route!(label, Change(Review), Leader, Retry),
+        route!(reviews, Read(Review), Leader, Retry),
+        route!(review, Change(Review), Leader, Retry),
+        route!(links, Read(Review), Leader, Retry),
+    ]
 }
 
 /// Get the policies, review queues, ledgers and lists that packs declare

@@ -5,13 +5,13 @@ use crate::{AdminContext, arguments::JsonBody, error::ApiError};
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Deserialize;
 use std::{sync::Arc, time::Duration};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_cluster::consensus::{Consensus, TICK_MS};
 use tollgate_node::{
     calls::router::AdmissionError,
     peers::{cluster::Cluster, report::ClusterReport},
 };
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type ReportResult = Result<Json<ClusterReport>, ApiError>;
 
@@ -22,12 +22,13 @@ struct NodeSelector {
     node: Option<String>,
 }
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<AdminContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(show))
-        .routes(routes!(transfer))
-        .routes(routes!(remove))
-        .routes(routes!(drain))
+pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
+    vec![
+        route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true),
+        route!(transfer, Change(Operate), Leader, NoRetry, is_long_running = true),
+        route!(remove, Change(Operate), Leader, NoRetry, is_long_running = true),
+        route!(drain, Change(Operate), AnyNode, NoRetry, is_for_operators = true),
+    ]
 }
 
 fn cluster(context: &AdminContext) -> Result<Arc<Cluster>, ApiError> {

@@ -10,6 +10,7 @@ use crate::{
 use axum::extract::{Extension, Path, State};
 use serde::Deserialize;
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     comments::{CommentAdd, CommentDelete, CommentThread, CommentsList, Subject, TEXT_BYTES_MAX},
     masking,
@@ -20,12 +21,15 @@ use tollgate_registry::privileges::Permission;
 use tollgate_rules::{Policy, model::clip};
 use tollgate_schema::{mask::STARS, suggest::did_you_mean};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(list, add)).routes(routes!(delete))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(list, Read(Decisions), Leader, Retry),
+        route!(add, Change(Review), Leader, Retry),
+        route!(delete, Change(Review), Leader, Retry),
+    ]
 }
 
 /// The subject of a thread: either `case`, or `type` and `key`.

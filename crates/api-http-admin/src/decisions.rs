@@ -12,6 +12,10 @@ use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::sync::Arc;
+use tollgate_api_http::{
+    route,
+    routing::{Routes, Subject},
+};
 use tollgate_casework::{
     decisions::{DecisionFind, EncodedDecision},
     explanation,
@@ -30,10 +34,12 @@ use tollgate_rules::{
 use tollgate_services::status::historical_packs;
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(summary)).routes(routes!(explain))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(explain, Read(Decisions), Leader, Retry, subject = Subject::Decision),
+        route!(summary, Read(Decisions), Leader, Retry),
+    ]
 }
 
 fn decode(stored: EncodedDecision) -> Result<(DecisionId, StoredDecision<'static>), ApiError> {

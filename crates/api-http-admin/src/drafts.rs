@@ -16,6 +16,7 @@ use axum::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::merge::{Side, merge};
 use tollgate_config::limits;
 use tollgate_node::{calls::system, security::Caller};
@@ -31,15 +32,20 @@ use tollgate_rules::{
 use tollgate_schema::catalog::PackDef;
 use tollgate_services::rules::{deployment::version, pack_tests};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type AppState = State<Arc<HttpContext>>;
 
 /// The new text by file name, or `None` for a deleted file.
 type Changes = BTreeMap<String, Option<String>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(show, save, discard)).routes(routes!(rebase))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(list, Read(Rules), Leader, Retry),
+        route!(show, Read(Rules), Leader, Retry),
+        route!(save, Change(Rules), Leader, Retry),
+        route!(discard, Change(Rules), Leader, Retry),
+        route!(rebase, Change(Rules), Leader, Retry),
+    ]
 }
 
 /// Undeployed changes to a pack.

@@ -4,6 +4,7 @@ use crate::AdminContext;
 use axum::{Json, extract::State};
 use serde::Serialize;
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_services::export::stats::PartitionExportStatus;
 use utoipa::ToSchema;
 
@@ -12,11 +13,15 @@ pub(crate) struct ExportList {
     exports: Vec<PartitionExportStatus>,
 }
 
+pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
+    vec![route!(show, Read(Monitor), Leader, Retry, is_for_operators = true)]
+}
+
 /// Get the progress of each export
 #[utoipa::path(
     get, path = "/api/v1/exports", operation_id = "list_exports", tag = "monitoring",
     responses((status = 200, description = "One entry per export and partition", body = ExportList))
 )]
-pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> Json<ExportList> {
+async fn show(State(context): State<Arc<AdminContext>>) -> Json<ExportList> {
     Json(ExportList { exports: context.status.exports.status(&context.status.high_watermarks) })
 }

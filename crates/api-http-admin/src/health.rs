@@ -7,6 +7,7 @@ use crate::AdminContext;
 use axum::{Json, extract::State, http::StatusCode};
 use serde::Serialize;
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::runtime::{
     recovery_progress::RecoveryProgress, status_board::PartitionRole, watchdog::LongCall,
 };
@@ -81,6 +82,10 @@ struct Recovery {
     total_bytes: u64,
 }
 
+pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
+    vec![route!(show, Public, AnyNode, Retry, is_for_operators = true, is_link_target = true)]
+}
+
 /// Check whether this node is ready to serve requests
 #[utoipa::path(
     get, path = "/api/v1/health", operation_id = "get_health", tag = "monitoring",
@@ -89,7 +94,7 @@ struct Recovery {
         (status = 503, description = "The node is not ready", body = Health),
     )
 )]
-pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
+async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Health>) {
     let service = ServiceStatus::gather(&context.status.health);
     let is_serving = service.is_ready && service.state != ServiceState::Stopping;
     let health = Health {

@@ -13,6 +13,10 @@ use crate::{
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
 use std::{cmp::Reverse, sync::Arc};
+use tollgate_api_http::{
+    route,
+    routing::{Routes, Subject},
+};
 use tollgate_casework::{
     decisions::DECISIONS_MAX,
     explanation,
@@ -28,10 +32,9 @@ use tollgate_registry::Registry;
 use tollgate_rules::{Policy, model::iso};
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(show))
+pub(crate) fn routes() -> Routes {
+    vec![route!(show, Read(Decisions), Leader, Retry, subject = Subject::Entity)]
 }
 
 /// The histories and events to return.

@@ -31,6 +31,7 @@ use tollgate_analysis::{
     changes::Baseline,
     results::{BacktestResult, PackReport},
 };
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::masking;
 use tollgate_node::security::Caller;
 use tollgate_rules::PolicyName;
@@ -42,24 +43,34 @@ use utoipa::{
     IntoParams, PartialSchema, ToSchema,
     openapi::{OneOfBuilder, Ref, RefOr, Schema},
 };
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// An empty line is sent after this long without output, so that clients do not time out.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
-type Jobs = State<(Arc<HttpContext>, OperationLock)>;
+/// The state that the job routes share.
+#[derive(Clone)]
+pub(crate) struct JobState {
+    context: Arc<HttpContext>,
+    lock: OperationLock,
+    stored: StoredBacktests,
+}
 
-pub(crate) fn routes(context: &Arc<HttpContext>) -> OpenApiRouter {
-    OpenApiRouter::new()
-        .routes(routes!(backtest))
-        .routes(routes!(training::export))
-        .routes(routes!(report))
-        .routes(routes!(erase))
-        .routes(routes!(run))
-        .routes(routes!(changes::list))
-        .routes(routes!(changes::export))
-        .layer(Extension(StoredBacktests::default()))
-        .with_state((context.clone(), OperationLock::default()))
+impl JobState {
+    pub(crate) fn new(context: Arc<HttpContext>) -> JobState {
+        JobState { context, lock: OperationLock::default(), stored: StoredBacktests::default() }
+    }
+}
+
+pub(crate) fn routes() -> Routes<JobState> {
+    let mut routes = vec![
+        route!(backtest, Read(Rules), Leader, Retry),
+        route!(report, Read(Rules), Leader, Retry),
+        route!(erase, Change(Admin), Leader, NoRetry),
+        route!(run, Change(Rules), Leader, NoRetry),
+    ];
+    routes.extend(training::routes());
+    routes.extend(changes::routes());
+    routes
 }
 
 fn period(since: Option<TimestampArg>, until: Option<TimestampArg>) -> Period {
@@ -107,8 +118,7 @@ struct BacktestRequest {
     )),
 )]
 async fn backtest(
-    Extension(stored): Extension<StoredBacktests>,
-    State((context, lock)): Jobs,
+    State(JobState { context, lock, stored }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
@@ -160,7 +170,7 @@ struct ReportRequest {
     )),
 )]
 async fn report(
-    State((context, lock)): Jobs,
+    State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
@@ -193,8 +203,7 @@ async fn report(
     )),
 )]
 async fn erase(
-    Extension(stored): Extension<StoredBacktests>,
-    State((context, lock)): Jobs,
+    State(JobState { context, lock, stored }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(pack): Path<String>,
@@ -221,7 +230,7 @@ async fn erase(
     )),
 )]
 async fn run(
-    State((context, lock)): Jobs,
+    State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     format: JobFormat,
     Path(policy): Path<PolicyName>,

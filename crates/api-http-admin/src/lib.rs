@@ -33,43 +33,34 @@ mod webhooks;
 
 pub use context::AdminContext;
 use std::sync::Arc;
-use tollgate_api_http::{HttpContext, access, arguments, budget, error, masking, procedures};
-use utoipa::OpenApi as _;
-use utoipa_axum::{router::OpenApiRouter, routes};
+use tollgate_api_http::{
+    HttpContext, access, arguments, budget, error, masking, procedures, routing::RouteTable,
+};
 
-/// Returns the routes of this crate.
-pub fn routes(context: &Arc<HttpContext>, admin: Arc<AdminContext>) -> OpenApiRouter {
-    let maintenance = OpenApiRouter::new()
-        .routes(routes!(admin::snapshot))
-        .routes(routes!(admin::accept_clock))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let backup = OpenApiRouter::new()
-        .routes(routes!(backup::show, backup::send))
-        .with_state((admin.clone(), admin::OperationLock::default()));
-    let monitoring = OpenApiRouter::new()
-        .routes(routes!(exports::show))
-        .routes(routes!(health::show))
-        .routes(routes!(status::show))
-        .routes(routes!(metrics::show))
-        .merge(cluster::routes())
-        .with_state(admin);
-    OpenApiRouter::with_openapi(openapi::Root::openapi())
-        .routes(routes!(openapi::show))
-        .routes(routes!(pack_edits::handle))
-        .merge(decisions::routes())
-        .merge(entities::routes())
-        .merge(histories::routes())
-        .merge(packs::routes())
-        .merge(drafts::routes())
-        .merge(pack_tools::routes())
-        .merge(cases::routes())
-        .merge(casework::routes())
-        .merge(comments::routes())
-        .merge(session::routes())
-        .merge(accounts::routes())
-        .with_state(context.clone())
-        .merge(jobs::routes(context))
-        .merge(monitoring)
-        .merge(maintenance)
-        .merge(backup)
+/// Adds the routes of this crate to `table`.
+pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Arc<AdminContext>) {
+    table.add(context, openapi::routes());
+    table.add(context, decisions::routes());
+    table.add(context, entities::routes());
+    table.add(context, histories::routes());
+    table.add(context, packs::routes());
+    table.add(context, pack_edits::routes());
+    table.add(context, drafts::routes());
+    table.add(context, pack_tools::routes());
+    table.add(context, cases::routes());
+    table.add(context, casework::routes());
+    table.add(context, comments::routes());
+    table.add(context, session::routes());
+    table.add(context, accounts::routes());
+    table.add(context, api_keys::routes());
+    table.add(context, webhooks::routes());
+    table.add(&jobs::JobState::new(context.clone()), jobs::routes());
+
+    table.add(admin, exports::routes());
+    table.add(admin, health::routes());
+    table.add(admin, status::routes());
+    table.add(admin, metrics::routes());
+    table.add(admin, cluster::routes());
+    table.add(&(admin.clone(), admin::OperationLock::default()), admin::routes());
+    table.add(&(admin.clone(), admin::OperationLock::default()), backup::routes());
 }

@@ -9,6 +9,7 @@ use crate::{
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::editing::{
     self, PolicyEdit,
     outline::{self, PolicyOutline, RuleFunction},
@@ -48,6 +49,10 @@ pub(crate) struct EditedPack {
     functions: Vec<RuleFunction>,
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![route!(handle, Read(Rules), Leader, Retry)]
+}
+
 /// List or edit the rules in pack files
 ///
 /// Preserves comments and formatting. Nothing is stored: save the returned files as a draft, or deploy them.
@@ -60,7 +65,7 @@ pub(crate) struct EditedPack {
     request_body = PackEditRequest,
     responses((status = 200, description = "The files, even if they have errors.", body = EditedPack)),
 )]
-pub(crate) async fn handle(
+async fn handle(
     State(context): State<Arc<HttpContext>>,
     Path(name): Path<String>,
     JsonBody(PackEditRequest { files, policy, edits }): JsonBody<PackEditRequest>,

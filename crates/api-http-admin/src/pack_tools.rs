@@ -10,11 +10,11 @@ use crate::{
 use axum::extract::{Path, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_authoring::scaffold::{self, ColumnProfile, FileProfile, PackOptions, Row, Source};
 use tollgate_node::calls::models;
 use tollgate_services::rules::{deployment::version, pack_tests};
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 const COLUMNS_MAX: usize = 1000;
 const NAME_BYTES_MAX: usize = 256;
@@ -22,8 +22,12 @@ const NAME_BYTES_MAX: usize = 256;
 /// The maximum number of entities, and of labels that mean fraud.
 const CHOICES_MAX: usize = 64;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(generate)).routes(routes!(run_tests)).routes(routes!(read_tests))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(generate, Read(Rules), Leader, Retry),
+        route!(run_tests, Read(Rules), Leader, Retry),
+        route!(read_tests, Read(Rules), Leader, Retry),
+    ]
 }
 
 fn check_name(name: &str) -> Result<(), ApiError> {

@@ -16,6 +16,7 @@ use axum::{
 };
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_config::limits;
 use tollgate_node::{
     calls::{models, system},
@@ -38,24 +39,24 @@ use tollgate_services::rules::{
     deployment::{DeployRequest, Receipt, active_pack, active_ruleset, version},
 };
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// File contents by file name.
 pub(crate) type Files = BTreeMap<String, String>;
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(list))
-        .routes(routes!(deploy))
-        .routes(routes!(ruleset_files))
-        .routes(routes!(pull))
-        .routes(routes!(check))
-        .routes(routes!(diff))
-        .routes(routes!(shadow))
-        .routes(routes!(roll_back))
-        .routes(routes!(history))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(list, Read(Decisions), Leader, Retry),
+        route!(ruleset_files, Read(Decisions), Leader, Retry),
+        route!(pull, Read(Decisions), Leader, Retry),
+        route!(deploy, Change(Rules), Leader, Retry),
+        route!(check, Read(Rules), Leader, Retry),
+        route!(diff, Read(Rules), Leader, Retry),
+        route!(shadow, Change(Rules), Leader, Retry),
+        route!(roll_back, Change(Rules), Leader, Retry),
+        route!(history, Read(Decisions), Leader, Retry),
+    ]
 }
 
 /// Returns the active version of a pack.

@@ -10,13 +10,16 @@ use crate::{
 };
 use axum::{
     extract::{Extension, State},
-    http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header},
+    http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header},
     response::{AppendHeaders, IntoResponse, Redirect, Response},
-    routing::get,
 };
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tollgate_api_http::{
+    route,
+    routing::{Locality, Properties, Requirement, RetrySafety, Route, Routes},
+};
 use tollgate_node::security::{
     self, Caller,
     accounts::Change,
@@ -25,7 +28,6 @@ use tollgate_node::security::{
 use tollgate_protocol::volt::login::PasswordHash;
 use tollgate_registry::privileges::Permission;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// The cookie that holds the secret and the redirect target of a pending single sign-on.
 const SIGN_ON_COOKIE: &str = "tollgate_sign_on";
@@ -34,14 +36,22 @@ const SIGN_ON_MAX_S: u32 = 600;
 type AppState = State<Arc<HttpContext>>;
 type SetCookie = AppendHeaders<[(HeaderName, String); 1]>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(show, log_in, log_out))
-        .routes(routes!(change_password))
-        .routes(routes!(begin_sign_on))
-        // Not part of the API description: providers add query parameters of their own, which must be ignored
-        // (RFC 6749, section 4.1.2).
-        .route(CALLBACK, get(finish_sign_on))
+/// The properties of the routes that a browser visits during single sign-on.
+const SIGN_ON: Properties = Properties {
+    is_link_target: true,
+    ..Properties::new(Requirement::Public, Locality::Leader, RetrySafety::Retry)
+};
+
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(show, OptionalLogin, AnyNode, Retry),
+        route!(log_in, Public, Leader, Retry),
+        route!(log_out, OptionalLogin, Leader, Retry),
+        route!(change_password, Login, Leader, Retry),
+        route!(begin_sign_on, SIGN_ON),
+        // Providers add query parameters of their own, which must be ignored (RFC 6749, section 4.1.2).
+        Route::undocumented(Some(Method::GET), CALLBACK, finish_sign_on, SIGN_ON),
+    ]
 }
 
 /// Returns a `Set-Cookie` header. `seconds` is the cookie's lifetime; with `None`, it lasts until the browser

@@ -4,6 +4,7 @@ use crate::AdminContext;
 use axum::{Json, extract::State};
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::ports::listeners::Addresses;
 use tollgate_services::status::node_status::NodeStatus;
 use utoipa::ToSchema;
@@ -29,12 +30,16 @@ struct ListenAddresses {
     postgres: SocketAddr,
 }
 
+pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
+    vec![route!(show, Read(Monitor), AnyNode, Retry)]
+}
+
 /// Get the detailed status of this node
 #[utoipa::path(
     get, path = "/api/v1/status", operation_id = "get_status", tag = "monitoring",
     responses((status = 200, description = "The status", body = StatusReport))
 )]
-pub(crate) async fn show(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
+async fn show(State(context): State<Arc<AdminContext>>) -> Json<StatusReport> {
     let Addresses { volt, http, kafka, postgres } = context.identity.addresses;
     let listen = ListenAddresses { volt, http, kafka, postgres };
     let disk_free_bytes_min = context.config.limits.disk_free_bytes;

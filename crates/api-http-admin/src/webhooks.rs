@@ -13,6 +13,7 @@ use axum::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::webhooks::{
     WebhookSave, WebhookStatus,
     payload::EventType,
@@ -23,7 +24,6 @@ use tollgate_rules::model::iso;
 use tollgate_services::webhooks::{new_secret, parse_url, send_test};
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type AppState = State<Arc<HttpContext>>;
 type SecretResponse = ([(HeaderName, &'static str); 1], Json<WebhookWithSecret>);
@@ -31,14 +31,19 @@ type SecretResponse = ([(HeaderName, &'static str); 1], Json<WebhookWithSecret>)
 const PAGE_MAX: u32 = 100;
 const OVERLAP_HOURS_MAX: u32 = 168;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(list, create))
-        .routes(routes!(show, update, delete))
-        .routes(routes!(rotate_secret))
-        .routes(routes!(test_delivery))
-        .routes(routes!(messages))
-        .routes(routes!(retry))
+pub(crate) fn routes() -> Routes {
+    // Changes are declared as `Read` because the handlers audit them with their destinations.
+    vec![
+        route!(list, Read(Admin), Leader, Retry),
+        route!(create, Read(Admin), Leader, Retry),
+        route!(show, Read(Admin), Leader, Retry),
+        route!(update, Read(Admin), Leader, Retry),
+        route!(delete, Read(Admin), Leader, Retry),
+        route!(rotate_secret, Read(Admin), Leader, Retry),
+        route!(test_delivery, Read(Admin), Leader, Retry),
+        route!(messages, Read(Admin), Leader, Retry),
+        route!(retry, Read(Admin), Leader, Retry),
+    ]
 }
 
 /// `failing` if any message is retrying or has failed.

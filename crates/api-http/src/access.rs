@@ -1,9 +1,13 @@
-//! Authentication of HTTP requests, and the permission that each path requires (docs/operations/security.md).
+//! Authentication of HTTP requests, and their description in the audit log (docs/operations/security.md).
 //!
-//! Unlisted paths require ADMIN, so new routes are restricted by default. The node that executes a request
-//! performs these checks. A node that forwards it only reports the client's identity.
+//! The node that executes a request authenticates it. A node that forwards it only reports the client's
+//! identity.
 
-use crate::{HttpContext, error::ApiError, schemas, volt_json};
+use crate::{
+    HttpContext,
+    error::ApiError,
+    routing::{MatchedRoute, Subject},
+};
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, sync::Arc};
@@ -19,93 +23,10 @@ use tollgate_node::{
     },
 };
 use tollgate_protocol::volt::login::PasswordHash;
-use tollgate_registry::privileges::Permission;
 use tollgate_rules::model;
 use tollgate_schema::mask;
 
 pub const SESSION_COOKIE: &str = "tollgate_session";
-
-/// The authentication and authorization that a request requires.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Requirement {
-    /// No authentication is attempted.
-    Public,
-    /// A client without credentials proceeds anonymously.
-    OptionalLogin,
-    /// Any authenticated user. The handler may check further permissions.
-    Login,
-    Read(Permission),
-    /// Requires the permission, and is recorded in the audit log.
-    Change(Permission),
-}
-
-/// Returns the access requirement of a method and path.
-pub fn requirement(method: &Method, path: &str) -> Requirement {
-    use {Permission::*, Requirement::*};
-    let is_read = matches!(*method, Method::GET | Method::HEAD);
-    // The schema registry ignores trailing slashes.
-    let path = if schemas::is_registry_path(path) { path.trim_end_matches('/') } else { path };
-    let parts: Vec<&str> = path.split('/').skip(1).collect();
-    let ["api", "v1", parts @ ..] = &parts[..] else {
-        return match parts[..] {
-            [""] | ["console", ..] => Public,
-            ["metrics"] => Read(Monitor),
-            ["mcp"] => Read(SqlRead),
-            ["openapi.json"] => Login,
-            // The credentials may be in the query string or the form body.
-            _ if volt_json::is_api_path(path) => OptionalLogin,
-            ["subjects", _, "versions"] if *method == Method::POST => Change(StreamWrite),
-            ["subjects", _] | ["compatibility", ..] if *method == Method::POST => Login,
-            _ if schemas::is_registry_path(path) && is_read => Login,
-            _ => Change(Admin),
-        };
-    };
-    match (is_read, parts) {
-        (_, ["health"] | ["session", "oidc", ..]) => Public,
-        (_, ["session"]) if *method == Method::POST => Public,
-        (_, ["session"]) => OptionalLogin,
-        (_, ["session", "password"] | ["procedures", _] | ["streams", ..]) => Login,
-        (true, ["cluster" | "exports" | "status"] | ["admin", "backup"]) => Read(Monitor),
-        (_, ["cluster", _] | ["admin", "accept-clock" | "drain" | "snapshot"]) => Change(Operate),
-        (_, ["admin", "backup"]) => Change(Backup),
-        (
-            true,
-            ["decisions", ..]
-            | ["packs" | "casework"]
-            | ["packs", _, "rulesets", _]
-            | ["packs", _, "history"]
-            | ["packs", _, "ledgers", _, _],
-        ) => Read(Decisions),
-        (_, ["packs", _, "pull"]) | (true, ["model-files", ..]) => Read(Decisions),
-        (_, ["model-files", ..]) if *method == Method::POST => Change(Rules),
-        (_, ["packs", _, "check" | "diff" | "backtest" | "export" | "report"]) => Read(Rules),
-        (_, ["packs", _] | ["packs", _, "shadow" | "rollback"] | ["packs", _, "policies", _, "run"]) => {
-            Change(Rules)
-        }
-        (true, ["packs", _, "rulesets", _, "tests"]) => Read(Rules),
-        (_, ["packs", _, "test" | "generate"] | ["packs", _, "backtests", ..]) => Read(Rules),
-        (_, ["packs", _, "edit"]) | (true, ["packs", _, "drafts", ..]) => Read(Rules),
-        (false, ["packs", _, "drafts", ..]) => Change(Rules),
-        (_, ["packs", _, "policies", _, "import"]) => Change(Rules),
-        (true, ["entities", ..]) => Read(Decisions),
-        (false, ["entities", ..]) => Change(Review),
-        (true, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Read(Review),
-        (false, ["lists", ..] | ["packs", _, "ledgers" | "policies", ..]) => Change(Review),
-        (true, ["cases", ..]) => Read(Review),
-        (true, ["comments"]) => Read(Decisions),
-        (false, ["cases" | "comments", ..]) => Change(Review),
-        // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.
-        (_, ["tokens"]) => Read(Personal),
-        // The SQL service authorizes and audits each statement.
-        (_, ["sql"]) => Read(SqlRead),
-        (_, ["audit"]) => Read(Audit),
-        // Account changes write their audit records in their own transactions.
-        (_, ["users" | "roles" | "api-keys", ..]) => Read(Admin),
-        // The handlers audit each change with its destination.
-        (_, ["webhooks", ..]) => Read(Admin),
-        _ => Change(Admin),
-    }
-}
 
 /// A request as shown in the audit log.
 ///
@@ -113,44 +34,42 @@ pub fn requirement(method: &Method, path: &str) -> Requirement {
 /// to. All keys are therefore masked if any policy has a personal key.
 pub(crate) struct Action<'a> {
     pub(crate) context: &'a HttpContext,
+    pub(crate) route: &'a MatchedRoute<'a>,
     pub(crate) method: &'a Method,
     pub(crate) path: &'a str,
 }
 
+impl Action<'_> {
+    /// Returns whether the route's subject, which is `key`, must be masked.
+    fn is_personal(&self, key: &str) -> bool {
+        let registry = self.context.router.registry();
+        registry.policies().iter().any(|policy| {
+            let has_personal_key = || masking::has_personal_key_or_id(policy, registry.catalog());
+            match self.route.properties.subject {
+                Subject::Decision => has_personal_key(),
+                // A tokenized value can be shorter than a card number, such as a phone number.
+                Subject::Entity => has_personal_key() || (policy.has_tokens() && may_be_untokenized(key)),
+                Subject::Procedure | Subject::Other => false,
+            }
+        })
+    }
+}
+
 impl fmt::Display for Action<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let parts: Vec<&str> = self.path.split('/').take(10).collect();
-        let key_index = match parts[..] {
-            ["", "api", "v1", "decisions", "activity" | "export" | "summary" | "totals"] => None,
-            ["", "api", "v1", "decisions", "about", _, ..] => Some(5),
-            ["", "api", "v1", "decisions", _, ..] => Some(4),
-            ["", "api", "v1", "packs", _, "ledgers", _, _, ..] => Some(7),
-            _ => None,
+        let subject_segments = self.route.subject_segments();
+        let format_segment = |(index, segment): (usize, &str)| {
+            // An API key can be given in place of its name.
+            let is_secret = segment.starts_with(KEY_PREFIX);
+            if is_secret || (subject_segments.contains(&index) && self.is_personal(segment)) {
+                mask::text(segment)
+            } else {
+                format!("{:.100}", subject::redact(format!("{segment:.300}")))
+            }
         };
-        let has_tokens =
-            || self.context.router.registry().policies().iter().any(|policy| policy.has_tokens());
-        let token_index = key_index.filter(|at| *at != 4 && has_tokens());
-        let key_index = key_index.filter(|_| {
-            let registry = self.context.router.registry();
-            registry
-                .policies()
-                .iter()
-                .any(|policy| masking::has_personal_key_or_id(policy, registry.catalog()))
-        });
-        let format_segment = |(at, part): (usize, &&str)| match key_index == Some(at) {
-            true => mask::text(part),
-            // An API key that was given in place of its name.
-            false if part.starts_with(KEY_PREFIX) => mask::text(part),
-            // A tokenized value can be shorter than a card number, such as a phone number.
-            false if token_index == Some(at) && may_be_untokenized(part) => mask::text(part),
-            false => format!("{:.100}", subject::redact(format!("{part:.300}"))),
-        };
-        write!(
-            f,
-            "{} {}",
-            self.method,
-            parts.iter().enumerate().map(format_segment).collect::<Vec<_>>().join("/")
-        )
+
+        let segments: Vec<_> = self.path.split('/').take(10).enumerate().map(format_segment).collect();
+        write!(f, "{} {}", self.method, segments.join("/"))
     }
 }
 
@@ -288,18 +207,4 @@ pub(crate) fn challenge(headers: &HeaderMap) -> Option<HeaderValue> {
     let is_from_page =
         headers.contains_key(header::REFERER) || header_str(headers, "sec-fetch-dest") == Some("empty");
     (!is_from_page).then(|| HeaderValue::from_static("Basic realm=\"Tollgate\", charset=\"UTF-8\""))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn unlisted_paths_require_admin() {
-        for path in
-            ["/api/v1/new", "/api/v1/health/x", "/api/v1/packs/p/erase", "/config", "/api/v1/admin/new"]
-        {
-            assert_eq!(requirement(&Method::POST, path), Requirement::Change(Permission::Admin), "{path}");
-        }
-    }
 }

@@ -5,6 +5,8 @@ use crate::{
     arguments::{Json, QueryParams, TimestampArg},
     budget,
     error::ApiError,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};
@@ -19,10 +21,9 @@ use tollgate_rules::{
 };
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(show))
+pub(crate) fn routes() -> Routes {
+    vec![route!(show, Read(Decisions), Leader, Retry)]
 }
 
 /// The numbers of rows read and of totals at which a response is cut off, at the next full second.

@@ -8,6 +8,7 @@ use crate::{
     handlers::Handlers,
     origins::{self, OriginPolicy},
     relay::{self, Relay},
+    routing::MatchedRoute,
 };
 use axum::{
     body::Body,
@@ -51,17 +52,22 @@ pub(crate) struct Service {
 }
 
 impl Service {
-    async fn handle(&self, request: Request, identity: &ClientIdentity) -> Response {
+    async fn handle(
+        &self,
+        route: &MatchedRoute<'_>,
+        request: Request,
+        identity: &ClientIdentity,
+    ) -> Response {
         let next = |request| async {
             match &self.relay {
                 Some(relay) => {
                     let request = self.handlers.select_memory_allowance(request, identity).await;
-                    Box::pin(relay.route(request, identity, &self.handlers)).await.into_response()
+                    Box::pin(relay.route(route, request, identity, &self.handlers)).await.into_response()
                 }
-                None => self.handlers.handle(request, identity).await,
+                None => self.handlers.handle(route, request, identity).await,
             }
         };
-        origins::guard(&self.origin_policy, request, next).await
+        origins::guard(&self.origin_policy, route.properties, request, next).await
     }
 }
 
@@ -91,12 +97,6 @@ fn reject_message(status: &str, code: &str, message: &str) -> Bytes {
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).into()
 }
 
-/// Returns whether a path is served on connection slots that are reserved for operators.
-fn is_operator_path(path: &str) -> bool {
-    matches!(path, "/metrics" | "/api/v1/health" | "/api/v1/exports" | "/api/v1/cluster")
-        || path.starts_with("/api/v1/admin/")
-}
-
 async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let Client { stream, slot, identity, is_relayed, channel } = client;
     let slot = Arc::new(slot);
@@ -108,14 +108,18 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
             request.extensions_mut().insert(channel.clone());
         }
         let (in_flight, is_operator_slot) = (slot.begin_request(), slot.is_reserved());
-        let is_allowed = !is_operator_slot || is_operator_path(request.uri().path());
+        let route = service.handlers.routes.find(request.method(), request.uri().path());
+        let is_allowed = !is_operator_slot || route.properties.is_for_operators;
         let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
         async move {
             let relayed = is_relayed.then(|| relay::client_identity(request.headers())).flatten();
             let mut response = match is_allowed {
                 true => {
-                    let handler =
-                        pin!(service.handle(request.map(Body::new), relayed.as_ref().unwrap_or(identity)));
+                    let handler = pin!(service.handle(
+                        &route,
+                        request.map(Body::new),
+                        relayed.as_ref().unwrap_or(identity)
+                    ));
                     budget.scope(handler).await
                 }
                 false => ApiError::unavailable("busy", TOO_MANY_CONNECTIONS).into_response(),

@@ -3,23 +3,24 @@
 //! The console needs no installation, loads no external resources, and gets its data from the public HTTP
 //! API.
 
-use crate::{ApiDescription, error::ApiError};
+use crate::{
+    error::ApiError,
+    routing::{Locality, Properties, Requirement, RetrySafety, Route, Routes},
+};
 use axum::{
-    Router,
-    extract::{Extension, Path},
-    http::{HeaderMap, HeaderName, StatusCode, Uri, header},
-    response::{Html, IntoResponse, Redirect, Response},
-    routing::get,
+    extract::Path,
+    http::{HeaderMap, HeaderName, Method, StatusCode, Uri, header},
+    response::{IntoResponse, Redirect, Response},
 };
 use bytes::Bytes;
 use flate2::{Compression, write::GzEncoder};
 use std::{
     io::Write as _,
     path::PathBuf,
-    sync::{Arc, LazyLock, OnceLock},
+    sync::{LazyLock, OnceLock},
 };
 
-const HOME: &str = "/console/";
+pub const HOME: &str = "/console/";
 
 /// The document served for every page. Routing happens in the browser.
 const PAGE: &str = "index.html";
@@ -70,21 +71,19 @@ impl Asset {
     }
 }
 
-pub(crate) fn routes<S: Clone + Send + Sync + 'static>() -> Router<S> {
-    Router::new()
-        .route("/", get(root))
-        .route("/console", get(|| async { Redirect::permanent(HOME) }))
-        .route(HOME, get(|uri: Uri, headers: HeaderMap| show(Path(PAGE.into()), uri, headers)))
-        .route("/console/{*path}", get(show))
-}
+/// The properties of static pages, which contain no data.
+pub const PROPERTIES: Properties = Properties {
+    is_link_target: true,
+    ..Properties::new(Requirement::Public, Locality::AnyNode, RetrySafety::Retry)
+};
 
-/// Redirects browsers to the console, and returns the endpoint list to other clients.
-async fn root(Extension(api): Extension<Arc<ApiDescription>>, headers: HeaderMap) -> Response {
-    let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
-    match accepted.contains("text/html") {
-        true => Redirect::to(HOME).into_response(),
-        false => Html(api.page()).into_response(),
-    }
+pub(crate) fn routes() -> Routes {
+    let home = |uri: Uri, headers: HeaderMap| show(Path(PAGE.into()), uri, headers);
+    vec![
+        Route::undocumented(Some(Method::GET), "/console", async || Redirect::permanent(HOME), PROPERTIES),
+        Route::undocumented(Some(Method::GET), HOME, home, PROPERTIES),
+        Route::undocumented(Some(Method::GET), "/console/{*path}", show, PROPERTIES),
+    ]
 }
 
 async fn show(Path(path): Path<String>, uri: Uri, headers: HeaderMap) -> Response {

@@ -291,10 +291,7 @@ impl IntoResponse for ApiError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_cluster::consensus::MembershipError;
     use tollgate_engine::failure::InvalidParameter;
-    use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
-    use tollgate_rules::PackError;
 
     #[test]
     fn failure_kinds_map_to_status_and_code() {

@@ -1,54 +1,46 @@
 //! Authenticates and authorizes a request, then dispatches it to a policy endpoint or a built-in route.
 
 use crate::{
-    ApiDescription, HttpContext,
-    access::{self, Action, Requirement},
+    HttpContext,
+    access::{self, Action},
     body, budget,
     error::ApiError,
-    policies, query_check, revocation, schemas, spans,
+    policies, query_check, revocation,
+    routing::{MatchedRoute, Protocol, Requirement, RouteTable},
+    spans,
 };
 use axum::{
-    Router,
     extract::Request,
     http::{HeaderMap, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use hyper::service::Service;
-use hyper_util::service::TowerToHyperService;
 use std::sync::Arc;
 use tollgate_node::{ports::client::ClientIdentity, security::Caller};
-use tollgate_rules::model::{is_newly_reserved, is_server_path};
 use tollgate_sys::{clock, memory_pool::GUARANTEED_REQUEST_BYTES};
 
 /// The dispatcher for requests that this node executes.
 pub(crate) struct Handlers {
-    context: Arc<HttpContext>,
-    routes: TowerToHyperService<Router>,
-    api: Arc<ApiDescription>,
+    pub(crate) context: Arc<HttpContext>,
+    pub(crate) routes: Arc<RouteTable>,
 }
 
 impl Handlers {
-    pub(crate) fn new(context: Arc<HttpContext>, routes: Router, api: ApiDescription) -> Handlers {
-        Handlers { context, routes: TowerToHyperService::new(routes), api: Arc::new(api) }
-    }
-
-    /// Handles a request. Policy endpoints change with each deployment, so they bypass the static router.
-    pub(crate) async fn handle(&self, request: Request, identity: &ClientIdentity) -> Response {
-        let (challenge, is_registry) =
-            (access::challenge(request.headers()), schemas::is_registry_path(request.uri().path()));
+    pub(crate) async fn handle(
+        &self,
+        route: &MatchedRoute<'_>,
+        request: Request,
+        identity: &ClientIdentity,
+    ) -> Response {
+        let challenge = access::challenge(request.headers());
         let tracer = self.context.tracer.as_deref();
-        let span = tracer.and_then(|tracer| spans::begin(&self.context, tracer, &request));
-        let path = request.uri().path();
-        let is_older_policy = is_newly_reserved(path)
-            && request.method() == "POST"
-            && self.context.router.registry().find_path(path).is_some();
-        let result = match is_server_path(path) && !is_older_policy {
-            true => Box::pin(self.route(request, identity)).await,
-            false => Box::pin(self.decide(request, identity)).await,
+        let span = tracer.and_then(|tracer| spans::begin(&self.context, tracer, route, &request));
+
+        let result = match route.properties.protocol {
+            Protocol::Policy => Box::pin(self.decide(route, request, identity)).await,
+            _ => Box::pin(self.call(route, request, identity)).await,
         };
-        let response = result.unwrap_or_else(|error| {
-            if is_registry { schemas::error_response(&error) } else { error.into_response() }
-        });
+        let response = result.unwrap_or_else(|error| route.properties.protocol.error_response(error));
+
         // Unauthenticated clients must not be able to create traces.
         if let Some((tracer, span)) =
             tracer.zip(span).filter(|_| response.status() != StatusCode::UNAUTHORIZED)
@@ -112,24 +104,35 @@ impl Handlers {
         }
     }
 
-    async fn decide(&self, request: Request, identity: &ClientIdentity) -> Result<Response, ApiError> {
-        let mut caller = self.caller(Requirement::Login, request.headers(), identity).await?;
+    async fn decide(
+        &self,
+        route: &MatchedRoute<'_>,
+        request: Request,
+        identity: &ClientIdentity,
+    ) -> Result<Response, ApiError> {
+        let mut caller = self.caller(route.properties.requirement, request.headers(), identity).await?;
         let (started, (head, body)) = (clock::now(), request.into_parts());
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
-        query_check::check(&self.api, &head.method, &head.uri)?;
+        query_check::check(route, &head.uri)?;
         caller.refresh();
         Ok(policies::decide(&self.context, &caller, policy, &head, &body, started).await?.into_response())
     }
 
-    async fn route(&self, mut request: Request, identity: &ClientIdentity) -> Result<Response, ApiError> {
-        let requirement = access::requirement(request.method(), request.uri().path());
+    async fn call(
+        &self,
+        route: &MatchedRoute<'_>,
+        mut request: Request,
+        identity: &ClientIdentity,
+    ) -> Result<Response, ApiError> {
+        let requirement = route.properties.requirement;
         let caller = self.caller(requirement, request.headers(), identity).await?;
-        let action = Action { context: &self.context, method: request.method(), path: request.uri().path() };
+        let action =
+            Action { context: &self.context, route, method: request.method(), path: request.uri().path() };
         if let Requirement::Read(permission) | Requirement::Change(permission) = requirement {
             caller.require(permission, &action)?;
         }
-        if let Err(error) = query_check::check(&self.api, request.method(), request.uri()) {
+        if let Err(error) = query_check::check(route, request.uri()) {
             // A client that is still sending its body would otherwise see a broken connection.
             let _ = body::read_raw(request.into_body()).await;
             return Err(error);
@@ -140,10 +143,10 @@ impl Handlers {
         if let Some(record) = &record {
             request.extensions_mut().insert(record.clone());
         }
-        request.extensions_mut().insert(self.api.clone());
+        request.extensions_mut().insert(self.routes.clone());
         let is_read =
             request.method().is_safe() && matches!(requirement, Requirement::Login | Requirement::Read(_));
-        let response = self.routes.call(revocation::guard_request(request, &caller)).await.into_response();
+        let response = route.call(revocation::guard_request(request, &caller)).await;
         if let Some(record) = record {
             record.finish(response.status().is_success()).await;
         }

@@ -5,6 +5,8 @@ use crate::{
     arguments::{DurationArg, Json, JsonBody},
     budget,
     error::ApiError,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
@@ -157,6 +159,10 @@ impl ImportRequest {
     }
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![route!(handle, Change(Rules), Leader, Retry)]
+}
+
 /// Import past events
 #[utoipa::path(
     post,
@@ -167,7 +173,7 @@ impl ImportRequest {
     request_body = ImportRequest,
     responses((status = 200, description = "The valid rows are stored.", body = ImportResult)),
 )]
-pub(crate) async fn handle(
+async fn handle(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<PolicyName>,

@@ -1,8 +1,9 @@
 //! The HTTP front end (docs/reference/http-api.md) and the web console, whose files are in `console/`.
 //!
-//! A request passes through `connection` (time and memory limits), `origins` (cross-origin checks) and
-//! `access` (authorization) to `handlers`. On a follower, `relay` forwards it to the leader. Most other
-//! modules implement one group of endpoints, and `openapi` derives their description.
+//! `routing` finds the route of a request. The request then passes through `connection` (time and memory
+//! limits) and `origins` (cross-origin checks) to `handlers` (authorization). On a follower, `relay` forwards
+//! it to the leader. Most other modules implement routes that run for every event or that process bulk data.
+//! The remaining routes are in `tollgate-api-http-admin`.
 
 pub mod access;
 mod activity;
@@ -12,7 +13,7 @@ mod body;
 pub mod budget;
 mod call;
 mod connection;
-mod console;
+pub mod console;
 mod context;
 pub mod error;
 mod handlers;
@@ -30,6 +31,7 @@ mod query_check;
 mod relay;
 mod results;
 mod revocation;
+pub mod routing;
 mod schemas;
 pub mod search;
 mod spans;
@@ -38,32 +40,31 @@ mod streams;
 mod tokens;
 mod volt_json;
 
-use axum::http::{Method, StatusCode, Uri};
 #[doc(hidden)]
 pub use body::decoded_bytes;
 pub use context::HttpContext;
-use error::ApiError;
 use origins::OriginPolicy;
-pub use query_check::ApiDescription;
-use std::{net::SocketAddr, sync::Arc};
+use routing::RouteTable;
+use std::{net::SocketAddr, pin::Pin, sync::Arc};
 use tollgate_procedures::Procedure;
 use tollgate_services::sql::system_procedures::SystemProcedures;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// Serves the HTTP API on `listener` until the task is canceled.
-pub async fn serve(listener: tokio::net::TcpListener, context: Arc<HttpContext>, routes: OpenApiRouter) {
-    let (routes, description) = routes.split_for_parts();
-    let routes = routes
-        .fallback(async |uri: Uri| policies::path_not_found(&uri))
-        .method_not_allowed_fallback(wrong_method);
+///
+/// The future is boxed so that its code is generated in this crate, with this crate's optimization level.
+pub fn serve(
+    listener: tokio::net::TcpListener,
+    context: Arc<HttpContext>,
+    routes: RouteTable,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     let relay = |cluster| relay::Relay::new(cluster, context.clone());
     let service = connection::Service {
         origin_policy: OriginPolicy::new(&context.config),
         memory_pool: context.memory_pool.clone(),
         relay: context.cluster.clone().map(relay),
-        handlers: handlers::Handlers::new(context.clone(), routes, ApiDescription(description)),
+        handlers: handlers::Handlers { context: context.clone(), routes: Arc::new(routes.finish()) },
     };
-    connection::accept(listener, Arc::new(service), context.port.clone()).await;
+    Box::pin(connection::accept(listener, Arc::new(service), context.port.clone()))
 }
 
 /// Returns the routes of this crate. `address` is the address of the HTTP listener.
@@ -71,28 +72,24 @@ pub fn routes(
     context: &Arc<HttpContext>,
     system: Arc<dyn SystemProcedures>,
     address: SocketAddr,
-) -> OpenApiRouter {
-    let volt_json = volt_json::VoltJson { context: context.clone(), address, system };
-    OpenApiRouter::new()
-        .routes(routes!(procedures::call))
-        .routes(routes!(sql::handle))
-        .routes(routes!(streams::list))
-        .routes(routes!(streams::read))
-        .routes(routes!(import::handle))
-        .routes(routes!(mcp::handle))
-        .merge(search::routes())
-        .merge(activity::routes())
-        .merge(lists::routes())
-        .merge(tokens::routes())
-        .merge(model_files::routes())
-        .merge(schemas::routes().merge(console::routes()).into())
-        .with_state(context.clone())
-        .merge(volt_json::routes().with_state(Arc::new(volt_json)))
-}
+) -> RouteTable {
+    let mut table = RouteTable::default();
+    table.add(context, procedures::routes());
+    table.add(context, sql::routes());
+    table.add(context, streams::routes());
+    table.add(context, import::routes());
+    table.add(context, mcp::routes());
+    table.add(context, search::routes());
+    table.add(context, activity::routes());
+    table.add(context, lists::routes());
+    table.add(context, tokens::routes());
+    table.add(context, model_files::routes());
+    table.add(context, schemas::routes());
+    table.add(context, console::routes());
 
-async fn wrong_method(method: Method, uri: Uri) -> ApiError {
-    let text = format!("{} does not support method {method}", uri.path());
-    ApiError::new(StatusCode::METHOD_NOT_ALLOWED, "method_not_allowed", text)
+    let volt_json = Arc::new(volt_json::VoltJson { context: context.clone(), address, system });
+    table.add(&volt_json, volt_json::routes());
+    table
 }
 
 /// Encodes the JSON body of a call as the procedure's parameter set. Exposed for fuzzing.

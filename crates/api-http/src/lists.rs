@@ -5,6 +5,8 @@ use crate::{
     arguments::{Json, JsonBody, QueryParams},
     error::ApiError,
     masking::masked_entries,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Extension, Path, State};
 use serde::{Deserialize, Serialize};
@@ -18,10 +20,13 @@ use tollgate_rules::{
 };
 use tollgate_schema::value::timestamp::parse_iso8601;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(names)).routes(routes!(entries)).routes(routes!(change))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(names, Read(Review), Leader, Retry),
+        route!(entries, Read(Review), Leader, Retry),
+        route!(change, Change(Review), Leader, Retry),
+    ]
 }
 
 /// The names of all lists.

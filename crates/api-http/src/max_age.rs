@@ -3,8 +3,8 @@
 
 use crate::error::ApiError;
 use axum::{
-    extract::{FromRequestParts, Request},
-    http::{HeaderMap, Method, request::Parts},
+    extract::FromRequestParts,
+    http::{HeaderMap, request::Parts},
 };
 use std::time::Duration;
 use tollgate_node::runtime::executors::LocalCopy;
@@ -33,16 +33,8 @@ impl<S: Sync> FromRequestParts<S> for MaxAge {
     }
 }
 
-/// Returns the staleness bound if the request is eligible for a follower read.
-pub(crate) fn follower_read_limit(request: &Request) -> Option<Duration> {
-    let is_read = match *request.method() {
-        Method::GET => request.uri().path().starts_with("/api/v1/streams/"),
-        _ => request.uri().path() == "/api/v1/sql",
-    };
-    is_read.then(|| limit(request.headers()).ok()?)?
-}
-
-fn limit(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
+/// Returns the staleness bound of a request, if it has one.
+pub(crate) fn limit(headers: &HeaderMap) -> Result<Option<Duration>, ApiError> {
     let Some(value) = headers.get("max-age-ms") else { return Ok(None) };
     let ms = value.to_str().ok().and_then(|text| text.parse().ok()).ok_or_else(|| {
         let error = ApiError::malformed("Max-Age-Ms must be a whole number of milliseconds, such as 1000");

@@ -10,6 +10,8 @@ use crate::{
     error::ApiError,
     max_age::MaxAge,
     procedures::json_response,
+    route,
+    routing::{Protocol, Routes},
     sql::{Statements, run},
 };
 use axum::{
@@ -75,6 +77,18 @@ struct McpError {
     message: String,
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![route!(
+        handle,
+        Read(SqlRead),
+        Leader,
+        Retry,
+        protocol = Protocol::Mcp,
+        runs_sql = true,
+        is_long_running = true
+    )]
+}
+
 /// Inspect and query tables through the Model Context Protocol
 #[utoipa::path(
     post, path = "/mcp", operation_id = "send_mcp_message", tag = "sql",
@@ -86,7 +100,7 @@ struct McpError {
         (status = 400, description = "The message is invalid", body = McpResponse),
     )
 )]
-pub(crate) async fn handle(
+async fn handle(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     headers: HeaderMap,

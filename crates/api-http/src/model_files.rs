@@ -6,6 +6,8 @@ use crate::{
     arguments::{Json, JsonBody},
     budget,
     error::ApiError,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Path, State};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -15,15 +17,17 @@ use tollgate_node::calls::{models, system};
 use tollgate_registry::stored_models::{CHUNK_BYTES, ModelAppend, ModelBegin, ModelRead, StoredModel};
 use tollgate_rules::{model::iso, model_store};
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 type AppState = State<Arc<HttpContext>>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(list))
-        .routes(routes!(begin, remove))
-        .routes(routes!(download, upload))
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(list, Read(Decisions), Leader, Retry),
+        route!(begin, Change(Rules), Leader, Retry),
+        route!(upload, Change(Rules), Leader, Retry),
+        route!(download, Read(Decisions), Leader, Retry),
+        route!(remove, Change(Admin), Leader, Retry),
+    ]
 }
 
 fn parse_hash(text: String) -> Result<String, ApiError> {

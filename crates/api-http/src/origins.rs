@@ -10,17 +10,19 @@
 //!   type. Only the VoltDB API accepts forms, because its clients send them. GET requests never change state.
 //!   Policy endpoints also accept XML and binary bodies, for ISO 20022 and ISO 8583 messages.
 
-use crate::{error::ApiError, schemas, volt_json};
+use crate::{
+    error::ApiError,
+    routing::{Properties, Protocol},
+};
 use axum::{
     extract::Request,
     http::{
         HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, header, request::Parts, uri::Authority,
     },
-    response::{IntoResponse, Response},
+    response::Response,
 };
 use std::net::IpAddr;
 use tollgate_config::Config;
-use tollgate_rules::model::{is_newly_reserved, is_server_path};
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 const SEC_FETCH_DEST: &str = "sec-fetch-dest";
@@ -36,14 +38,14 @@ pub(crate) struct OriginPolicy {
 /// Runs `next` if the request passes the origin checks, and adds security headers to the response.
 pub(crate) async fn guard<F: Future<Output = Response>>(
     policy: &OriginPolicy,
+    route: Properties,
     request: Request,
     next: impl FnOnce(Request) -> F,
 ) -> Response {
     let (parts, body) = request.into_parts();
-    let is_shared = policy.is_shared(&parts);
-    let mut response = match policy.check(&parts) {
-        Err(error) if schemas::is_registry_path(parts.uri.path()) => schemas::error_response(&error),
-        Err(error) => error.into_response(),
+    let is_shared = policy.is_shared(route, &parts);
+    let mut response = match policy.check(route, &parts) {
+        Err(error) => route.protocol.error_response(error),
         Ok(()) => next(Request::from_parts(parts, body)).await,
     };
     for (name, value) in headers(is_shared) {
@@ -68,12 +70,12 @@ impl OriginPolicy {
         OriginPolicy { names, jsonp: config.http.jsonp }
     }
 
-    fn check(&self, request: &Parts) -> Result<(), ApiError> {
+    fn check(&self, route: Properties, request: &Parts) -> Result<(), ApiError> {
         self.check_host(&request.headers)?;
-        if !self.is_shared(request) {
-            check_origin(request)?;
+        if !self.is_shared(route, request) {
+            check_origin(route, request)?;
         }
-        check_content_type(request)
+        check_content_type(route.protocol, request)
     }
 
     fn check_host(&self, headers: &HeaderMap) -> Result<(), ApiError> {
@@ -98,11 +100,11 @@ impl OriginPolicy {
     }
 
     /// Returns whether this is an allowed JSONP request, whose response any origin may read.
-    fn is_shared(&self, request: &Parts) -> bool {
+    fn is_shared(&self, route: Properties, request: &Parts) -> bool {
         let query = request.uri.query().unwrap_or_default().as_bytes();
         self.jsonp
             && request.method == Method::GET
-            && volt_json::is_api_path(request.uri.path())
+            && route.protocol == Protocol::VoltDb
             && form_urlencoded::parse(query).any(|(name, _)| name == "jsonp")
     }
 }
@@ -111,7 +113,7 @@ fn normalize_host(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn check_origin(request: &Parts) -> Result<(), ApiError> {
+fn check_origin(route: Properties, request: &Parts) -> Result<(), ApiError> {
     let text = |name: &str| Some(request.headers.get(name)?.to_str().unwrap_or_default());
     let origin = text("origin");
     let is_allowed = match (text(SEC_FETCH_SITE), origin) {
@@ -119,9 +121,7 @@ fn check_origin(request: &Parts) -> Result<(), ApiError> {
         (Some("same-origin" | "none"), _) | (None, None) => true,
         // Allow navigation from another site, which cannot read the response.
         (Some(_), _) => {
-            is_read(&request.method)
-                && text(SEC_FETCH_DEST) == Some("document")
-                && is_link_target(request.uri.path())
+            is_read(&request.method) && text(SEC_FETCH_DEST) == Some("document") && route.is_link_target
         }
         (None, Some(origin)) => text("host").is_some_and(|host| is_same_origin(origin, host)),
     };
@@ -136,14 +136,6 @@ fn check_origin(request: &Parts) -> Result<(), ApiError> {
     Err(ApiError::new(StatusCode::FORBIDDEN, "foreign_page", text))
 }
 
-/// Returns whether another site may link to a path. Browsers attach credentials to links, so only paths that
-/// do no work on the user's behalf qualify.
-fn is_link_target(path: &str) -> bool {
-    matches!(path, "/" | "/console" | "/openapi.json" | "/api/v1/health")
-        || path.starts_with("/console/")
-        || path.starts_with("/api/v1/session/oidc")
-}
-
 /// Returns whether an origin, `scheme://host[:port]`, matches the `Host` header.
 fn is_same_origin(origin: &str, host: &str) -> bool {
     let Ok(origin) = origin.parse::<Uri>() else { return false };
@@ -156,9 +148,9 @@ fn is_read(method: &Method) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
 }
 
-fn check_content_type(request: &Parts) -> Result<(), ApiError> {
-    let (headers, path) = (&request.headers, request.uri.path());
-    if is_read(&request.method) || volt_json::is_api_path(path) {
+fn check_content_type(protocol: Protocol, request: &Parts) -> Result<(), ApiError> {
+    let headers = &request.headers;
+    if is_read(&request.method) || protocol == Protocol::VoltDb {
         return Ok(());
     }
     let is_accepted = |value: &HeaderValue| {
@@ -166,7 +158,7 @@ fn check_content_type(request: &Parts) -> Result<(), ApiError> {
         let kind = kind.to_ascii_lowercase();
         // HTML forms cannot send these content types either.
         let is_message = ["application/octet-stream", "application/xml", "text/xml"].contains(&kind.as_str());
-        (is_message && (!is_server_path(path) || is_newly_reserved(path)))
+        (is_message && protocol == Protocol::Policy)
             || kind == "application/json"
             || (kind.starts_with("application/") && kind.ends_with("+json"))
     };
@@ -180,12 +172,12 @@ fn check_content_type(request: &Parts) -> Result<(), ApiError> {
     if is_allowed {
         return Ok(());
     }
-    let text = match is_server_path(path) {
-        true => "request body must be JSON; add the header Content-Type: application/json",
-        false => {
+    let text = match protocol {
+        Protocol::Policy => {
             "missing or unsupported content type; add the header Content-Type: application/json, \
              application/xml or application/octet-stream"
         }
+        _ => "request body must be JSON; add the header Content-Type: application/json",
     };
     let error = ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", text);
     Err(ApiError { parameter: Some("Content-Type".to_string()), ..error })
@@ -194,6 +186,7 @@ fn check_content_type(request: &Parts) -> Result<(), ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{console, volt_json};
 
     /// Returns the status with which a request is rejected, or 200 if it is allowed.
     #[track_caller]
@@ -204,7 +197,11 @@ mod tests {
             request = request.header(*name, *value);
         }
         let (parts, ()) = request.body(()).expect("a request").into_parts();
-        policy.check(&parts).map_or_else(|error| error.status.as_u16(), |()| 200)
+        let route = match parts.uri.path() {
+            "/api/1.0/" | "/api/2.0/" => volt_json::PROPERTIES,
+            path => Properties { is_link_target: path == "/api/v1/health", ..console::PROPERTIES },
+        };
+        policy.check(route, &parts).map_or_else(|error| error.status.as_u16(), |()| 200)
     }
 
     fn policy(jsonp: bool) -> OriginPolicy {

@@ -8,6 +8,8 @@ use crate::{
     error::ApiError,
     parameters::{ProcedureCall, RawParameters},
     results::{ProcedureResult, described_types},
+    route,
+    routing::{Routes, Subject},
 };
 use axum::{
     body::Body,
@@ -31,6 +33,10 @@ pub(crate) struct Destination {
     partition: Option<i32>,
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![route!(call, Login, Leader, Retry, subject = Subject::Procedure)]
+}
+
 /// Call a stored procedure by name
 #[utoipa::path(
     post, path = "/api/v1/procedures/{name}", operation_id = "call_procedure", tag = "procedures",
@@ -42,7 +48,7 @@ pub(crate) struct Destination {
     request_body = ProcedureCall<'_>,
     responses((status = 200, description = "The result tables", body = ProcedureResult<'_>))
 )]
-pub(crate) async fn call(
+async fn call(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,

@@ -2,7 +2,13 @@
 //! resubmits the request together with its receipts, which record the steps that have already committed. The
 //! request therefore takes effect exactly once.
 
-use crate::{HttpContext, body, budget, error::ApiError, handlers::Handlers, max_age};
+use crate::{
+    HttpContext, body, budget,
+    error::ApiError,
+    handlers::Handlers,
+    max_age,
+    routing::{Locality, MatchedRoute, Protocol, RetrySafety},
+};
 use axum::{
     body::Body,
     extract::Request,
@@ -75,39 +81,19 @@ struct IdleConnection {
     sender: SendRequest<Body>,
 }
 
-/// Returns whether a request is handled locally even on a follower.
-fn is_node_local(request: &Request) -> bool {
-    let path = request.uri().path();
-    matches!(path, "/" | "/metrics" | "/api/v1/health" | "/api/v1/status" | "/api/v1/cluster" | "/console")
-        || path.starts_with("/api/v1/admin/")
-        || path.starts_with("/console/")
-        || path == "/api/v1/session" && request.method() == Method::GET
-}
-
 /// Returns whether the response may come from the in-memory packs or schema alone, and so needs an explicit
 /// leadership check. Procedure calls verify leadership through the log, and SQL has its own check.
-fn may_read_memory(request: &Request) -> bool {
-    request.method() == Method::GET || request.uri().path() == "/mcp"
-}
-
-/// Returns whether every effect of a request is recorded in a receipt, which makes the request safe to
-/// resubmit. Membership changes and background jobs produce no receipts.
-fn has_receipts(path: &str) -> bool {
-    let segments: Vec<_> = path.strip_prefix("/api/v1/").unwrap_or_default().split('/').collect();
-    !matches!(segments[..], ["cluster", ..] | ["packs", _, "erase"] | ["packs", _, "policies", _, "run"])
+fn may_read_memory(route: &MatchedRoute<'_>, request: &Request) -> bool {
+    request.method() == Method::GET || route.properties.protocol == Protocol::Mcp
 }
 
 /// See [`Ticket::is_bounded`].
-fn is_bounded(path: &str, registry: &Registry) -> bool {
-    let procedure = match path.strip_prefix("/api/v1/procedures/") {
+fn is_bounded(route: &MatchedRoute<'_>, path: &str, registry: &Registry) -> bool {
+    let procedure = match route.procedure_name(path) {
         Some(name) => registry.find(name),
         None => registry.find_path(path),
     };
-    procedure.is_some_and(|id| registry.get(id).procedure.is_bounded) || path.starts_with("/api/v1/streams/")
-}
-
-fn runs_sql(path: &str) -> bool {
-    matches!(path, "/api/v1/sql" | "/mcp" | "/api/1.0/" | "/api/2.0/")
+    procedure.is_some_and(|id| registry.get(id).procedure.is_bounded) || route.properties.is_bounded
 }
 
 fn abandoned() -> ApiError {
@@ -153,23 +139,28 @@ impl Relay {
     /// Handles a request locally or forwards it to the leader.
     pub(crate) async fn route(
         self: &Arc<Self>,
+        route: &MatchedRoute<'_>,
         mut request: Request,
         identity: &ClientIdentity,
         handlers: &Handlers,
     ) -> Result<Response, ApiError> {
-        let copy = match max_age::follower_read_limit(&request) {
-            Some(max_staleness) => self.local_replica(max_staleness).await,
-            None => None,
+        let locality = route.properties.locality;
+        let copy = if locality == Locality::LeaderOrReplica
+            && let Ok(Some(max_staleness)) = max_age::limit(request.headers())
+        {
+            self.local_replica(max_staleness).await
+        } else {
+            None
         };
         if let Some(copy) = copy {
             request.extensions_mut().insert(copy);
         }
-        if copy.is_some() || is_node_local(&request) {
-            return Ok(handlers.handle(request, identity).await);
+        if copy.is_some() || locality == Locality::AnyNode {
+            return Ok(handlers.handle(route, request, identity).await);
         }
         let (parts, body) = request.into_parts();
         let mut response =
-            self.dispatch(&parts, body::read_raw(body).await?.into(), identity, handlers).await?;
+            self.dispatch(route, &parts, body::read_raw(body).await?.into(), identity, handlers).await?;
         if self.cluster.is_drained() {
             response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
@@ -178,6 +169,7 @@ impl Relay {
 
     async fn dispatch(
         self: &Arc<Self>,
+        route: &MatchedRoute<'_>,
         parts: &Parts,
         body: Bytes,
         identity: &ClientIdentity,
@@ -185,15 +177,18 @@ impl Relay {
     ) -> Result<Response, ApiError> {
         let request = || Request::from_parts(parts.clone(), Body::from(body.clone()));
         if let Some(channel) = parts.extensions.get::<Arc<Channel>>() {
-            return self.handle_forwarded(channel, request(), identity, handlers).await;
+            return self.handle_forwarded(route, channel, request(), identity, handlers).await;
         }
         loop {
             match self.cluster.route().await.map_err(unroutable)? {
                 Route::Leader(leader) => {
+                    let forward = Box::pin(self.forward(route, leader, parts, &body, identity));
                     // Dropping the request closes its connection, which cancels it on the leader.
                     let response = tokio::select! {
-                        response = Box::pin(self.forward(leader, parts, &body, identity)) => response?,
-                        () = budget::client_disconnected(), if runs_sql(parts.uri.path()) => return Err(abandoned()),
+                        response = forward => response?,
+                        () = budget::client_disconnected(), if route.properties.runs_sql => {
+                            return Err(abandoned());
+                        }
                     };
                     if response.status().is_success() {
                         budget::set_authenticated();
@@ -202,7 +197,7 @@ impl Relay {
                 }
                 Route::Here(admission) => {
                     if let Some(response) =
-                        self.handle_locally(admission, request(), identity, handlers).await?
+                        self.handle_locally(route, admission, request(), identity, handlers).await?
                     {
                         return Ok(response);
                     }
@@ -214,21 +209,19 @@ impl Relay {
     /// Returns `None`, without running the request, if this node is no longer the leader.
     async fn handle_locally(
         &self,
+        route: &MatchedRoute<'_>,
         admission: RwLockReadGuard<'_, ()>,
         request: Request,
         identity: &ClientIdentity,
         handlers: &Handlers,
     ) -> Result<Option<Response>, ApiError> {
         // A leadership transfer must not wait for long-running reads or for the transfer request itself.
-        let is_long = ["/api/v1/streams/", "/api/v1/cluster/", "/mcp"]
-            .iter()
-            .any(|long| request.uri().path().starts_with(long));
-        let _admission = (!is_long).then_some(admission);
-        let needs_leader_check = may_read_memory(&request);
+        let _admission = (!route.properties.is_long_running).then_some(admission);
+        let needs_leader_check = may_read_memory(route, &request);
         if needs_leader_check && self.cluster.confirm_leadership().await.is_err() {
             return Ok(None);
         }
-        let response = handlers.handle(request, identity).await;
+        let response = handlers.handle(route, request, identity).await;
         // Clients do not retry a 404, so make sure that no newer leader could have created the resource.
         if response.status() == StatusCode::NOT_FOUND && !needs_leader_check {
             self.cluster.confirm_leadership().await.map_err(unroutable)?;
@@ -238,6 +231,7 @@ impl Relay {
 
     async fn handle_forwarded(
         &self,
+        route: &MatchedRoute<'_>,
         channel: &Arc<Channel>,
         request: Request,
         identity: &ClientIdentity,
@@ -247,16 +241,19 @@ impl Relay {
         let id = request.headers().get(REQUEST_ID).and_then(|id| id.to_str().ok()?.parse().ok());
         let id = id.ok_or_else(|| ApiError::malformed(format!("the header {REQUEST_ID} is missing")))?;
         let Some(admission) = self.cluster.admit(channel).await else { return closed() };
-        let (attempt, uri) = (forwarded::Request::new(channel, id, None), request.uri().clone());
-        let work = Box::pin(self.handle_locally(admission, request, identity, handlers));
+        let attempt = forwarded::Request::new(channel, id, None);
+        let work = Box::pin(self.handle_locally(route, admission, request, identity, handlers));
         let Some(outcome) = forwarded::scope(Some(attempt.clone()), work).await.transpose() else {
             return closed();
         };
         let response = outcome.into_response();
         // These interfaces report errors with status 200.
-        let hides_errors = matches!(uri.path(), "/api/1.0/" | "/api/2.0/" | "/mcp");
+        let hides_errors = matches!(route.properties.protocol, Protocol::VoltDb | Protocol::Mcp);
         let may_have_failed = hides_errors || !response.status().is_success();
-        if may_have_failed && !self.cluster.is_open(channel) && has_receipts(uri.path()) {
+        if may_have_failed
+            && !self.cluster.is_open(channel)
+            && route.properties.retry_safety == RetrySafety::Retry
+        {
             return closed();
         }
         if hides_errors && attempt.has_unclaimed_steps() {
@@ -267,13 +264,14 @@ impl Relay {
 
     async fn forward(
         self: &Arc<Self>,
+        route: &MatchedRoute<'_>,
         leader: u64,
         parts: &Parts,
         body: &Bytes,
         identity: &ClientIdentity,
     ) -> Result<Response, ApiError> {
         let path = parts.uri.path();
-        let mut ticket = Ticket::new(&self.cluster, is_bounded(path, &self.context.router.registry()));
+        let mut ticket = Ticket::new(&self.cluster, is_bounded(route, path, &self.context.router.registry()));
         // A resubmission needs a new connection, because receipts are sent when it opens.
         let (mut idle, mut since) = (self.take_idle(leader), clock::now());
         loop {
@@ -305,7 +303,9 @@ impl Relay {
                     tokio::spawn(self.clone().return_to_pool(upstream, sender));
                     return Ok(response);
                 }
-                None if !has_receipts(path) => return Err(outcome_unknown().into()),
+                None if route.properties.retry_safety == RetrySafety::NoRetry => {
+                    return Err(outcome_unknown().into());
+                }
                 None => {}
             }
             ticket.end_attempt(self.cluster.resolve(&upstream).await)?;

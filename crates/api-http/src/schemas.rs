@@ -1,20 +1,19 @@
 //! The Confluent-compatible schema registry API: `/subjects`, `/schemas`, `/config`, `/mode`,
 //! `/compatibility` and `/contexts`. Errors use Confluent's format, which its clients parse.
 
-use crate::{HttpContext, body, budget, error::ApiError};
+use crate::{
+    HttpContext, body, budget,
+    error::ApiError,
+    routing::{Locality, Permission, Properties, Protocol, Requirement, RetrySafety, Route, Routes},
+};
 use axum::{
-    Router,
     body::Body,
     extract::State,
     http::{Method, StatusCode, Uri, header},
     response::{IntoResponse, Response},
-    routing::{MethodRouter, any},
 };
 use std::sync::Arc;
 use tollgate_services::schema_registry::{Request, core::CONTENT_TYPE};
-
-/// The registry's path prefixes.
-const ROOTS: [&str; 6] = ["/subjects", "/schemas", "/config", "/mode", "/compatibility", "/contexts"];
 
 /// The query parameters that Confluent's clients send, including those for features that Tollgate lacks.
 pub(crate) const PARAMETERS: &[&str] = &[
@@ -46,21 +45,40 @@ pub(crate) const PARAMETERS: &[&str] = &[
 /// Further query parameters, which can be repeated.
 pub(crate) const LIST_PARAMETERS: &[&str] = &["associationType", "findTags", "key", "value"];
 
-pub(crate) fn routes() -> Router<Arc<HttpContext>> {
-    let handler = || -> MethodRouter<Arc<HttpContext>> { any(handle) };
-    ROOTS.iter().fold(Router::new(), |router, root| {
-        router
-            .route(root, handler())
-            .route(&format!("{root}/"), handler())
-            .route(&format!("{root}/{{*rest}}"), handler())
-    })
+/// Returns the registry's routes. Every user may read, and methods other than GET and POST require ADMIN.
+pub(crate) fn routes() -> Routes {
+    let admin = Requirement::Change(Permission::Admin);
+    let post_requirements = [
+        ("/subjects", admin),
+        ("/subjects/{subject}", Requirement::Login),
+        ("/subjects/{subject}/versions", Requirement::Change(Permission::StreamWrite)),
+        ("/schemas", admin),
+        ("/config", admin),
+        ("/mode", admin),
+        ("/compatibility", Requirement::Login),
+        ("/contexts", admin),
+    ];
+
+    let mut routes = Vec::new();
+    for (base, post_requirement) in post_requirements {
+        // The registry ignores trailing slashes, and routes the other paths below each root itself.
+        let mut paths = vec![base.to_string(), format!("{base}/")];
+        if !base.contains('{') {
+            paths.push(format!("{base}/{{*rest}}"));
+        }
+
+        for path in paths {
+            routes.push(route(Some(Method::GET), &path, Requirement::Login));
+            routes.push(route(Some(Method::POST), &path, post_requirement));
+            routes.push(route(None, &path, admin));
+        }
+    }
+    routes
 }
 
-/// Returns whether a path belongs to the schema registry.
-pub(crate) fn is_registry_path(path: &str) -> bool {
-    ROOTS
-        .iter()
-        .any(|root| path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/')))
+fn route(method: Option<Method>, path: &str, requirement: Requirement) -> Route<Arc<HttpContext>> {
+    let properties = Properties::new(requirement, Locality::Leader, RetrySafety::Retry);
+    Route::undocumented(method, path, handle, Properties { protocol: Protocol::SchemaRegistry, ..properties })
 }
 
 /// Converts an API error to Confluent's error format.

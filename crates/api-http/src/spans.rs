@@ -3,21 +3,27 @@
 //! Spans contain only names that the server defines, because any other part of a request could be a card
 //! number.
 
-use crate::{HttpContext, policies};
+use crate::{
+    HttpContext, policies,
+    routing::{MatchedRoute, Protocol},
+};
 use axum::{extract::Request, http::StatusCode};
 use tollgate_node::traces::{Attribute, Span, SpanKind, Tracer};
-use tollgate_rules::model::is_server_path;
 
 /// Starts a span if the request is a call and is sampled.
-pub(crate) fn begin(context: &HttpContext, tracer: &Tracer, request: &Request) -> Option<Span> {
+pub(crate) fn begin(
+    context: &HttpContext,
+    tracer: &Tracer,
+    route: &MatchedRoute<'_>,
+    request: &Request,
+) -> Option<Span> {
     let traceparent = request.headers().get("traceparent").map(|value| value.as_bytes());
     let mut span = tracer.begin(SpanKind::Server, traceparent)?;
     let (path, registry) = (request.uri().path(), context.router.registry());
-    let procedure = match path.strip_prefix("/api/v1/procedures/") {
-        Some(name) => Some(registry.find(name)?),
-        None if matches!(path, "/api/1.0/" | "/api/2.0/") => None,
-        None if is_server_path(path) => return None,
-        None => Some(policies::policy_at(context, request.uri()).ok()?.0),
+    let procedure = match route.properties.protocol {
+        Protocol::Policy => Some(policies::policy_at(context, request.uri()).ok()?.0),
+        Protocol::VoltDb => None,
+        _ => Some(registry.find(route.procedure_name(path)?)?),
     };
     let method = ["POST", "GET"].into_iter().find(|method| request.method() == *method)?;
     for header in request.headers().get_all("tracestate") {

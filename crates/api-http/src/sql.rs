@@ -11,6 +11,8 @@ use crate::{
     max_age::{AGE_HEADER, MaxAge},
     procedures::identity,
     results::ResultTable,
+    route,
+    routing::Routes,
 };
 use axum::{
     Extension,
@@ -108,6 +110,11 @@ impl ResponseFormat {
     }
 }
 
+pub(crate) fn routes() -> Routes {
+    // The SQL service authorizes and audits each statement.
+    vec![route!(handle, Read(SqlRead), LeaderOrReplica, Retry, runs_sql = true)]
+}
+
 /// Run SQL and return JSON, CSV, Arrow or Parquet
 #[utoipa::path(
     post, path = "/api/v1/sql", operation_id = "run_sql", tag = "sql",
@@ -125,7 +132,7 @@ impl ResponseFormat {
         )
     ))
 )]
-pub(crate) async fn handle(
+async fn handle(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(FormatChoice { format }): QueryParams<FormatChoice>,

@@ -8,6 +8,8 @@ use crate::{
     max_age::{AGE_HEADER, MaxAge},
     procedures::json_response,
     results::Named,
+    route,
+    routing::Routes,
 };
 use axum::{
     extract::{Extension, Path, Query, State, rejection::QueryRejection},
@@ -55,6 +57,13 @@ pub(crate) struct PageStart {
     limit: Option<usize>,
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(read, Login, LeaderOrReplica, Retry, is_bounded = true, is_long_running = true),
+        route!(list, Login, Leader, Retry),
+    ]
+}
+
 /// Get a page of rows from one partition of a stream
 #[utoipa::path(
     get, path = "/api/v1/streams/{name}", operation_id = "read_stream", tag = "streams",
@@ -64,7 +73,7 @@ pub(crate) struct PageStart {
         headers(("Tollgate-Age-Ms" = u64, description = "The age of the data in milliseconds"))
     ))
 )]
-pub(crate) async fn read(
+async fn read(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<String>,
@@ -278,7 +287,7 @@ struct StreamOffsets {
     get, path = "/api/v1/streams", operation_id = "list_streams", tag = "streams",
     responses((status = 200, description = "The streams", body = StreamList<'_>))
 )]
-pub(crate) async fn list(
+async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
 ) -> Result<Response, ApiError> {

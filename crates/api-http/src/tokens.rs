@@ -1,17 +1,17 @@
 //! `POST /api/v1/tokens`: tokenizes card or phone numbers for use in lists and queries. The numbers are sent
 //! in the body, because proxies log URLs.
 
-use crate::{HttpContext, arguments::Json, body, error::ApiError};
+use crate::{HttpContext, arguments::Json, body, error::ApiError, route, routing::Routes};
 use axum::{body::Body, extract::State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_config::limits::TOKEN_NUMBERS_MAX;
 use tollgate_rules::formats::tokens::{INVALID_NUMBER, NO_KEY};
 use utoipa::ToSchema;
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(tokenize))
+pub(crate) fn routes() -> Routes {
+    // A caller who can tokenize arbitrary numbers can reverse tokens by brute force.
+    vec![route!(tokenize, Read(Personal), Leader, Retry)]
 }
 
 /// The numbers to tokenize.

@@ -11,6 +11,8 @@ use crate::{
     parameters::RawParameters,
     procedures::json_response,
     results::{ByTable, RowArrays, RowObjects},
+    route,
+    routing::{Locality, Properties, Protocol, Requirement, RetrySafety, Routes},
     sql::cancel_on_disconnect,
 };
 use axum::{
@@ -37,7 +39,6 @@ use tollgate_schema::codec::{
 };
 use tollgate_services::sql::{Cancellation, system_procedures::SystemProcedures};
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
 /// The JSON layout of result tables.
 #[derive(Clone, Copy)]
@@ -58,8 +59,20 @@ pub(crate) struct VoltJson {
 
 type HttpResult = Result<Response, ApiError>;
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<VoltJson>> {
-    OpenApiRouter::new().routes(routes!(query_v1, call_v1)).routes(routes!(query_v2, call_v2))
+/// The handlers complete authentication, because the credentials may be in the query string or the form.
+pub(crate) const PROPERTIES: Properties = Properties {
+    protocol: Protocol::VoltDb,
+    runs_sql: true,
+    ..Properties::new(Requirement::OptionalLogin, Locality::Leader, RetrySafety::Retry)
+};
+
+pub(crate) fn routes() -> Routes<Arc<VoltJson>> {
+    vec![
+        route!(query_v1, PROPERTIES),
+        route!(call_v1, PROPERTIES),
+        route!(query_v2, PROPERTIES),
+        route!(call_v2, PROPERTIES),
+    ]
 }
 
 /// Call a read-only procedure through the VoltDB JSON API, and return rows as arrays
@@ -118,11 +131,6 @@ async fn query_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request:
 )]
 async fn call_v2(api: State<Arc<VoltJson>>, caller: Extension<Caller>, request: Request) -> HttpResult {
     handle(&api, caller.0, Form::Objects, request).await
-}
-
-/// Returns whether a path belongs to the VoltDB JSON API.
-pub(crate) fn is_api_path(path: &str) -> bool {
-    matches!(path, "/api/1.0/" | "/api/2.0/")
 }
 
 /// The fields of a call, each of which can be in the query string or in the form.

@@ -11,6 +11,7 @@ use crate::{
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     entities::{
         distinct_events,
@@ -72,6 +73,10 @@ struct ScopedEvent {
     item: HistoryEvent,
 }
 
+pub(super) fn routes() -> Routes {
+    vec![route!(list, Read(Decisions), Leader, Retry)]
+}
+
 /// List the events of an entity
 #[utoipa::path(
     get,
@@ -81,7 +86,7 @@ struct ScopedEvent {
     params(EventFilter),
     responses((status = 200, description = "A page of events.", body = EntityEventPage)),
 )]
-pub(super) async fn list(
+async fn list(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<EventFilter>,

@@ -10,6 +10,7 @@ use crate::{
 use axum::extract::{Extension, State};
 use serde::Deserialize;
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     entities::EntitySource,
     links::{EntityGraph, LinkSearch},
@@ -39,6 +40,10 @@ pub(crate) struct LinkFilter {
     pub(crate) follow_hubs: Option<bool>,
 }
 
+pub(super) fn routes() -> Routes {
+    vec![route!(show, Read(Decisions), Leader, Retry)]
+}
+
 /// Get the graph of linked entities
 #[utoipa::path(
     get,
@@ -48,7 +53,7 @@ pub(crate) struct LinkFilter {
     params(LinkFilter),
     responses((status = 200, description = "The graph.", body = EntityGraph)),
 )]
-pub(super) async fn show(
+async fn show(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<LinkFilter>,

@@ -17,6 +17,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::entities::{
     EntitySource,
     lists::{
@@ -133,6 +134,14 @@ pub(super) struct EntityListResult {
     warnings: Vec<String>,
 }
 
+pub(super) fn routes() -> Routes {
+    vec![
+        route!(block, Change(Review), Leader, Retry),
+        route!(allow, Change(Review), Leader, Retry),
+        route!(reset, Change(Review), Leader, Retry),
+    ]
+}
+
 /// Block entities
 ///
 /// Adds the entities to blocklists, and removes them from the allowlists of the affected policies.
@@ -144,7 +153,7 @@ pub(super) struct EntityListResult {
     request_body = EntityListRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-pub(super) async fn block(
+async fn block(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<EntityListRequest>,
@@ -163,7 +172,7 @@ pub(super) async fn block(
     request_body = EntityListRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-pub(super) async fn allow(
+async fn allow(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     JsonBody(request): JsonBody<EntityListRequest>,
@@ -180,7 +189,7 @@ pub(super) async fn allow(
     request_body = EntityResetRequest,
     responses((status = 200, description = "The lists were changed.", body = EntityListResult)),
 )]
-pub(super) async fn reset(
+async fn reset(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     JsonBody(EntityResetRequest { entities, lists }): JsonBody<EntityResetRequest>,

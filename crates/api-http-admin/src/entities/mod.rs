@@ -19,6 +19,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::{
     entities::{
         EntitySource, distinct_events,
@@ -32,17 +33,14 @@ use tollgate_node::{calls::system, security::Caller};
 use tollgate_registry::{Registry, privileges::Permission};
 use tollgate_schema::suggest::did_you_mean;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new()
-        .routes(routes!(show))
-        .routes(routes!(types))
-        .routes(routes!(events::list))
-        .routes(routes!(links::show))
-        .routes(routes!(lists::block))
-        .routes(routes!(lists::allow))
-        .routes(routes!(lists::reset))
+pub(crate) fn routes() -> Routes {
+    let mut routes =
+        vec![route!(types, Read(Decisions), Leader, Retry), route!(show, Read(Decisions), Leader, Retry)];
+    routes.extend(events::routes());
+    routes.extend(links::routes());
+    routes.extend(lists::routes());
+    routes
 }
 
 /// The entity types of the active policies, as one caller may see them.

@@ -3,7 +3,7 @@
 //! The decisions stay in temporary files on the leader. They are not replicated, because a backtest can be
 //! repeated. They need no masking, because the RULES permission includes PERSONAL.
 
-use super::training::Download;
+use super::{JobState, training::Download};
 use crate::{
     HttpContext,
     arguments::{Json, QueryParams},
@@ -11,7 +11,7 @@ use crate::{
 };
 use axum::{
     body::Body,
-    extract::{Extension, Path},
+    extract::{Extension, Path, State},
     http::header,
     response::{IntoResponse, Response},
 };
@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 use tokio::{runtime::Handle, sync::mpsc};
 use tollgate_analysis::changes::{ChangeFilter, ChangeLog, ChangedDecision};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::responses::Numeric;
 use tollgate_node::security::{Caller, random_secret};
 use tollgate_services::rules::jobs::JobEvent;
@@ -114,6 +115,10 @@ pub(super) struct ChangedDecisionPage {
     next_cursor: Option<String>,
 }
 
+pub(super) fn routes() -> Routes<JobState> {
+    vec![route!(list, Read(Rules), Leader, Retry), route!(export, Read(Rules), Leader, Retry)]
+}
+
 /// List the changed decisions of a backtest
 #[utoipa::path(
     get,
@@ -123,8 +128,8 @@ pub(super) struct ChangedDecisionPage {
     params(BacktestName, ChangeFilter, Paging),
     responses((status = 200, description = "A page of decisions.", body = ChangedDecisionPage)),
 )]
-pub(super) async fn list(
-    Extension(stored): Extension<StoredBacktests>,
+async fn list(
+    State(JobState { stored, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<BacktestName>,
     QueryParams(filter): QueryParams<ChangeFilter>,
@@ -156,8 +161,8 @@ pub(super) async fn list(
         content((String = "text/csv")),
     )),
 )]
-pub(super) async fn export(
-    Extension(stored): Extension<StoredBacktests>,
+async fn export(
+    State(JobState { stored, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(name): Path<BacktestName>,
     QueryParams(filter): QueryParams<ChangeFilter>,

@@ -1,6 +1,6 @@
 //! The endpoint that streams a training set as a Parquet file.
 
-use super::{Jobs, period, start_job};
+use super::{JobState, period, start_job};
 use crate::{
     arguments::{Binary, JsonBody, TimestampArg},
     error::ApiError,
@@ -23,6 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::{runtime::Handle, sync::mpsc};
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::security::Caller;
 use tollgate_services::rules::jobs::JobEvent;
 use utoipa::ToSchema;
@@ -50,6 +51,10 @@ pub(super) struct TrainingSetRequest {
     until: Option<TimestampArg>,
 }
 
+pub(super) fn routes() -> Routes<JobState> {
+    vec![route!(export, Read(Rules), Leader, Retry)]
+}
+
 /// Export the features and labels of past events
 #[utoipa::path(
     post,
@@ -64,8 +69,8 @@ pub(super) struct TrainingSetRequest {
         content((inline(Binary) = "application/vnd.apache.parquet")),
     )),
 )]
-pub(super) async fn export(
-    State((context, lock)): Jobs,
+async fn export(
+    State(JobState { context, lock, .. }): State<JobState>,
     Extension(caller): Extension<Caller>,
     Path(pack): Path<String>,
     JsonBody(request): JsonBody<TrainingSetRequest>,

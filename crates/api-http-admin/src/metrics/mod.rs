@@ -14,6 +14,7 @@ use axum::{
 };
 use exposition::{Exposition, Family};
 use std::sync::Arc;
+use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::webhooks::WebhookStatus;
 use tollgate_node::{
     peers::report::ClusterReport, runtime::status_board::PartitionRole, security::SecurityStatus,
@@ -29,14 +30,16 @@ use tollgate_services::{
     },
 };
 
+pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
+    vec![route!(show, Read(Monitor), AnyNode, Retry, is_for_operators = true)]
+}
+
 /// Get Prometheus metrics
 #[utoipa::path(
     get, path = "/metrics", operation_id = "get_metrics", tag = "monitoring",
     responses((status = 200, description = "The Prometheus text format", body = String))
 )]
-pub(crate) async fn show(
-    State(context): State<Arc<AdminContext>>,
-) -> ([(HeaderName, &'static str); 1], String) {
+async fn show(State(context): State<Arc<AdminContext>>) -> ([(HeaderName, &'static str); 1], String) {
     let content_type = (header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8");
     let lags = kafka::read(&*context.consumer_lag).await;
     ([content_type], render(&NodeStatus::gather(&context.status), &lags, &context.webhooks.cached_statuses()))

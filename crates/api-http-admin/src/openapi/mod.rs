@@ -8,19 +8,21 @@ mod deployed;
 mod values;
 mod webhooks;
 
-use crate::{
-    HttpContext,
-    access::{self, Requirement, SESSION_COOKIE},
-    arguments::Json,
-    budget,
-    error::ErrorResponse,
+use crate::{HttpContext, access::SESSION_COOKIE, arguments::Json, budget, error::ErrorResponse};
+use axum::{
+    Extension,
+    extract::State,
+    http::{HeaderMap, Method, header},
+    response::{Html, IntoResponse, Redirect, Response},
 };
-use axum::{Extension, extract::State, http::Method};
 use serde_json::{Value, json};
 use std::sync::Arc;
-use tollgate_api_http::ApiDescription;
+use tollgate_api_http::{
+    console, route,
+    routing::{Requirement, Route, RouteTable, Routes, operations},
+};
 use tollgate_registry::Registry;
-use tollgate_rules::model::is_server_path;
+use utoipa::OpenApi as _;
 
 /// The part of the document that does not belong to any route.
 #[derive(utoipa::OpenApi)]
@@ -28,18 +30,19 @@ use tollgate_rules::model::is_server_path;
     info(title = "Tollgate", description = "Submit events, call procedures, run SQL and manage the server."),
     components(schemas(ErrorResponse<'_>))
 )]
-pub(crate) struct Root;
+struct Root;
 
-fn document(api: &ApiDescription, registry: &Registry) -> Value {
-    let mut document = json!(api.0);
+fn document(routes: &RouteTable, registry: &Registry) -> Value {
+    let mut built_in = Root::openapi();
+    built_in.paths = routes.paths.clone();
+    built_in.components.get_or_insert_default().schemas.extend(routes.components.schemas.clone());
+
+    let mut document = json!(built_in);
     deployed::add_operations(&mut document, registry);
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for (method, operation) in item.as_object_mut().into_iter().flatten() {
-            let requirement = match method.to_uppercase().parse::<Method>() {
-                Ok(method) if is_server_path(path) => access::requirement(&method, path),
-                _ => Requirement::Login,
-            };
-            add_access_and_errors(operation, requirement);
+            let method: Method = method.to_uppercase().parse().expect("operations are listed by method");
+            add_access_and_errors(operation, routes.find(&method, path).properties.requirement);
         }
     }
     webhooks::add_messages(&mut document);
@@ -49,18 +52,56 @@ fn document(api: &ApiDescription, registry: &Registry) -> Value {
     document
 }
 
+pub(crate) fn routes() -> Routes {
+    vec![
+        route!(show, Login, Leader, Retry, is_link_target = true),
+        Route::undocumented(Some(Method::GET), "/", root, console::PROPERTIES),
+    ]
+}
+
 /// Get the OpenAPI document, including the deployed policies and procedures
 #[utoipa::path(
     get, path = "/openapi.json", operation_id = "get_openapi_document", tag = "monitoring",
     responses((status = 200, description = "An OpenAPI 3.1 document", body = Object))
 )]
-pub(crate) async fn show(
+async fn show(
     State(context): State<Arc<HttpContext>>,
-    Extension(api): Extension<Arc<ApiDescription>>,
+    Extension(routes): Extension<Arc<RouteTable>>,
 ) -> Json<Value> {
     // The document grows with the schema, and building it must not delay decisions.
     budget::offload_handler().await;
-    Json(document(&api, &context.router.registry()))
+    Json(document(&routes, &context.router.registry()))
+}
+
+/// Redirects browsers to the console, and returns the endpoint list to other clients.
+async fn root(Extension(routes): Extension<Arc<RouteTable>>, headers: HeaderMap) -> Response {
+    let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
+    match accepted.contains("text/html") {
+        true => Redirect::to(console::HOME).into_response(),
+        false => Html(endpoint_list(&routes)).into_response(),
+    }
+}
+
+/// Renders the endpoint list as an HTML page.
+fn endpoint_list(routes: &RouteTable) -> String {
+    let mut rows = String::new();
+    for (path, item) in &routes.paths.paths {
+        for (method, operation) in operations(item) {
+            let path_html = match method {
+                Method::GET if !path.contains('{') => format!("<a href=\"{path}\">{path}</a>"),
+                _ => path.clone(),
+            };
+            let summary = operation.summary.as_deref().unwrap_or_default();
+            rows += &format!("<tr><td>{method}</td><td>{path_html}</td><td>{summary}</td></tr>\n");
+        }
+    }
+
+    format!(
+        "<!DOCTYPE html>\n<html lang=\"en\"><meta charset=\"utf-8\"><title>Tollgate</title>\n\
+         <h1>Tollgate {}</h1>\n<p><a href=\"/console/\">Web console</a></p>\n<table>\n{}</table>\n</html>\n",
+        env!("CARGO_PKG_VERSION"),
+        rows
+    )
 }
 
 fn add_access_and_errors(operation: &mut Value, requirement: Requirement) {

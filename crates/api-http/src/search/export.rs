@@ -4,7 +4,7 @@ use super::{
     pages::Search,
     parameters::{FilterParams, invalid, selected},
 };
-use crate::{HttpContext, arguments::QueryParams, budget, error::ApiError};
+use crate::{HttpContext, arguments::QueryParams, budget, error::ApiError, route, routing::Routes};
 use axum::{
     body::{Body, HttpBody},
     extract::{Extension, State},
@@ -29,6 +29,10 @@ const AUDIT_SOURCE: &str = "an export of decisions";
 const COLUMNS: &str = "id,event_id,decided_at,event_at,pack,policy,ruleset,action,outcome,score,amount,\
                        currency,minor_units,label,rules,reasons,imported";
 
+pub(super) fn routes() -> Routes {
+    vec![route!(export, Read(Decisions), Leader, Retry)]
+}
+
 /// Export decisions as CSV
 #[utoipa::path(
     get,
@@ -42,7 +46,7 @@ const COLUMNS: &str = "id,event_id,decided_at,event_at,pack,policy,ruleset,actio
         content((String = "text/csv")),
     )),
 )]
-pub(super) async fn export(
+async fn export(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<FilterParams>,

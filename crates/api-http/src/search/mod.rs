@@ -10,6 +10,8 @@ use crate::{
     arguments::{Json, QueryParams},
     budget,
     error::ApiError,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Extension, State};
 use pages::Search;
@@ -21,10 +23,12 @@ use tollgate_node::security::Caller;
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::{router::OpenApiRouter, routes};
 
-pub(crate) fn routes() -> OpenApiRouter<Arc<HttpContext>> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(export::export)).routes(routes!(totals::totals))
+pub(crate) fn routes() -> Routes {
+    let mut routes = vec![route!(list, Read(Decisions), Leader, Retry)];
+    routes.extend(export::routes());
+    routes.extend(totals::routes());
+    routes
 }
 
 const DEFAULT_LIMIT: usize = 50;

@@ -9,6 +9,8 @@ use crate::{
     arguments::{DurationArg, Json, QueryParams},
     budget,
     error::ApiError,
+    route,
+    routing::Routes,
 };
 use axum::extract::{Extension, State};
 use serde::{Deserialize, Serialize};
@@ -124,6 +126,10 @@ struct TotalsAmount {
     fraud: Option<Number>,
 }
 
+pub(super) fn routes() -> Routes {
+    vec![route!(totals, Read(Decisions), Leader, Retry)]
+}
+
 /// Count decisions over time
 #[utoipa::path(
     get,
@@ -133,7 +139,7 @@ struct TotalsAmount {
     params(FilterParams, GroupParams),
     responses((status = 200, description = "The totals.", body = TotalsReport)),
 )]
-pub(super) async fn totals(
+async fn totals(
     State(context): State<Arc<HttpContext>>,
     Extension(caller): Extension<Caller>,
     QueryParams(filter): QueryParams<FilterParams>,
