@@ -13,10 +13,7 @@ use std::{
 };
 use tempfile::TempDir;
 use tollgate::server::Node;
-use tollgate_client::{Connection, http};
-use tollgate_registry::Registry;
-use tollgate_schema::value::Value;
-use tollgate_services::backup::{
+use tollgate_backup::{
     PointInTime,
     archive::Archive,
     offline::{self, Contents},
@@ -25,6 +22,9 @@ use tollgate_services::backup::{
     save::{self, BackupSummary},
     target::Directory,
 };
+use tollgate_client::{Connection, http};
+use tollgate_registry::Registry;
+use tollgate_schema::value::Value;
 use tollgate_sys::clock;
 
 const PARTITIONS: u16 = 3;

@@ -9,14 +9,14 @@ use anyhow::Result;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{process::ExitCode, time::Duration};
-use tollgate_client::http;
-use tollgate_config::{S3Config, StorageLocation};
-use tollgate_services::backup::{
+use tollgate_backup::{
     PointInTime, Progress,
     protocol::Request,
     save,
     target::{self, Retries},
 };
+use tollgate_client::http;
+use tollgate_config::{S3Config, StorageLocation};
 use tollgate_sys::clock;
 
 /// Back up a running node to a directory or object store

@@ -12,10 +12,8 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tollgate_backup::{PointInTime, archive::Archive, repartition::Repartition, restore::Restorable, target};
 use tollgate_config::Config;
-use tollgate_services::backup::{
-    PointInTime, archive::Archive, repartition::Repartition, restore::Restorable, target,
-};
 use tollgate_sys::clock;
 
 /// Restore or verify a backup, optionally at a point in time

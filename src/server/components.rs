@@ -5,6 +5,7 @@ use anyhow::Result;
 use std::sync::Arc;
 use tollgate_config::{Config, replicated::ReplicatedConfig};
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
+use tollgate_export::{stats::ExportStats, webhooks::WebhookService};
 use tollgate_node::{
     calls::{
         change_control::ChangeControl, latency::Latency, router::CallRouter, schema_change::SchemaChanges,
@@ -33,7 +34,6 @@ use tollgate_services::{
         node_status::{ProcessMonitor, StatusSource},
         service::HealthMonitor,
     },
-    webhooks::WebhookService,
 };
 use tollgate_sys::{clock, memory_pool::MemoryPool, process::CpuLoad, usage};
 
@@ -120,6 +120,7 @@ pub(super) struct Services {
     pub(super) sql: Arc<SqlService>,
     pub(super) rules: Arc<RulesService>,
     pub(super) status: Arc<StatusSource>,
+    pub(super) export_stats: Arc<ExportStats>,
     pub(super) webhooks: Arc<WebhookService>,
 }
 
@@ -163,6 +164,7 @@ impl Services {
             change_control: change_control.clone(),
             process: process.clone(),
         });
+        let export_stats = Arc::new(ExportStats::default());
         let status = Arc::new(StatusSource {
             health: health_monitor(core),
             process,
@@ -174,8 +176,7 @@ impl Services {
             latency: latency.clone(),
             short_procedures: core.short_procedures.clone(),
             high_watermarks: core.high_watermarks.clone(),
-            exports: Arc::default(),
-            backup: Arc::default(),
+            exports: export_stats.clone(),
             tracer: tracer.clone(),
             ports: ports.clone(),
             security: security.clone(),
@@ -191,6 +192,7 @@ impl Services {
             sql,
             rules,
             status,
+            export_stats,
             webhooks,
         })
     }

@@ -20,15 +20,13 @@ use std::{
 use tollgate_api_kafka::KafkaPort;
 use tollgate_cluster::consensus::{Consensus, LeaderEpoch};
 use tollgate_engine::engine::Engine;
+use tollgate_export::{Exports, SourceNode};
 use tollgate_node::{
     runtime::{replication::Leadership, thread::guarded},
     security::Security,
 };
 use tollgate_registry::schema_change::{CONFIGURED_AT_START, SchemaChange};
-use tollgate_services::{
-    export::{self, Exports, SourceNode},
-    schema_registry::Schemas,
-};
+use tollgate_services::schema_registry::Schemas;
 use tollgate_storage::Store;
 use tollgate_sys::clock;
 
@@ -60,8 +58,8 @@ pub(super) fn check(core: &Core, store: &Store) -> Result<()> {
     };
     let change = SchemaChange::by_schemas(&core.router.registry(), store, timestamp_us, clock::wall_us());
     let checked = match change.context(INCOMPATIBLE_SCHEMAS)? {
-        Some(change) => export::check(&core.config.export, change.after()),
-        None => export::check(&core.config.export, store.catalog()),
+        Some(change) => tollgate_export::check(&core.config.export, change.after()),
+        None => tollgate_export::check(&core.config.export, store.catalog()),
     };
     checked.map_err(|error| {
         anyhow!(
@@ -97,7 +95,7 @@ impl LeaderTasks {
                 executors: core.executors.clone(),
                 high_watermarks: core.high_watermarks.clone(),
                 schemas: services.schemas.clone(),
-                stats: services.status.exports.clone(),
+                stats: services.export_stats.clone(),
             },
             core,
             exports: Mutex::default(),
@@ -236,7 +234,7 @@ impl LeaderTasks {
 
     fn start_exports(&self) -> Result<()> {
         let (exports, registry) = (self.core.data_config.exports(), self.core.router.registry());
-        export::check(&exports, registry.catalog())?;
+        tollgate_export::check(&exports, registry.catalog())?;
         self.export_source.stats.register(&exports, registry.catalog(), self.core.config.partitions);
         *self.exports.lock() = Some(Exports::start(&exports, &self.export_source)?);
         Ok(())

@@ -13,7 +13,7 @@ use components::{Core, Services};
 use crossbeam::channel::{Receiver, unbounded};
 use leader::LeaderTasks;
 use net::NetworkThreads;
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use std::{
     collections::BTreeSet,
     net::SocketAddr,
@@ -26,12 +26,14 @@ use tokio::{
     sync::mpsc,
 };
 use tollgate_api_http_admin::recovering;
+use tollgate_backup::continuous::{BackupParts, BackupThread};
 use tollgate_cluster::{
     consensus::{Actions, Consensus, FOUNDER, GROUP, MemberConfig},
     log::{self, LogBatch, LogWriter},
 };
 use tollgate_config::{Config, Durability, limits};
 use tollgate_engine::{engine::Engine, expiry::Retention, partition::Partition};
+use tollgate_export::ExportedStreams;
 use tollgate_node::{
     calls::router::CallRouter,
     peers::{
@@ -70,8 +72,6 @@ use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_rules::formats::tokens;
 use tollgate_schema::fingerprint::LegacyCatalogs;
 use tollgate_services::{
-    backup::continuous::{BackupParts, BackupStatus, BackupThread},
-    export::ExportedStreams,
     schema_registry::Schemas,
     status::{
         identity::NodeIdentity,
@@ -271,7 +271,7 @@ fn configure_process(config: &Config) {
 
 /// Checks that this build has the Cargo features that the configuration requires.
 fn check_features(config: &Config) -> Result<()> {
-    config.export.iter().try_for_each(tollgate_services::export::check_features)?;
+    config.export.iter().try_for_each(tollgate_export::check_features)?;
     tollgate_node::traces::check_features(&config.traces)
 }
 
@@ -460,7 +460,7 @@ impl Threads {
             log: start_log(&core, writer, log_requests)?,
             executors: start_executors(&core, partitions, retention)?,
             snapshots: SnapshotThread::start(source, files, growth, (to_snapshots, snapshot_requests))?,
-            backup: start_backup(&core, services.status.backup.clone())?,
+            backup: start_backup(&core)?,
             watchdog: core.watchdog.start()?,
             peers: transport.map(PeersThread::start).transpose()?,
         };
@@ -512,12 +512,12 @@ fn start_log(
     })
 }
 
-fn start_backup(core: &Core, status: Arc<Mutex<BackupStatus>>) -> Result<Option<BackupThread>> {
+fn start_backup(core: &Core) -> Result<Option<BackupThread>> {
     BackupThread::start(BackupParts {
         config: core.config.clone(),
         replication: core.replication.clone(),
         cluster_start_ms: core.identity.cluster_start_ms,
-        status,
+        board: core.board.clone(),
     })
 }
 

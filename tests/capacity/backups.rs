@@ -9,7 +9,7 @@ use std::{
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
 };
-use tollgate_services::backup::PointInTime;
+use tollgate_backup::PointInTime;
 use tollgate_sys::clock;
 
 const SCHEMA: &str = "

@@ -12,9 +12,9 @@ use std::{
     process::{Command, Stdio},
 };
 use tempfile::TempDir;
+use tollgate_backup::{PointInTime, archive::Archive, restore::Restorable, target};
 use tollgate_config::S3Config;
 use tollgate_schema::value::Value;
-use tollgate_services::backup::{PointInTime, archive::Archive, restore::Restorable, target};
 use tollgate_sys::clock;
 
 const SMALL_SEGMENTS: &str = "[log]\nsegment_bytes = \"1MiB\"\n";

@@ -12,9 +12,9 @@ use std::{
     sync::Arc,
 };
 use tollgate::{product_registry, server::Node};
+use tollgate_backup::{archive::Archive, restore::Restorable, target::Directory};
 use tollgate_client::Connection;
 use tollgate_schema::value::Value;
-use tollgate_services::backup::{archive::Archive, restore::Restorable, target::Directory};
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)

@@ -25,7 +25,7 @@ use tollgate_formats::topic_identity::{declared_id, number_of};
 use tollgate_procedures::{Abort, Procedure, Tx, builtin::logs::LogRead};
 use tollgate_registry::Registry;
 use tollgate_schema::value::Value;
-use tollgate_services::export::stats::{ExportState, PartitionExportStatus};
+use tollgate_services::status::exports::{ExportState, PartitionExportStatus};
 use tollgate_storage::{dynamic, typed::Access};
 
 const DDL: &str = "

@@ -28,9 +28,9 @@ use std::{
 };
 use tokio::sync::mpsc;
 use tollgate_api_http::{route, routing::Routes};
+use tollgate_backup::{protocol::Request, source::Source};
 use tollgate_config::limits;
-use tollgate_node::calls::router::AdmissionError;
-use tollgate_services::backup::{continuous::BackupStatus, protocol::Request, source::Source};
+use tollgate_node::{calls::router::AdmissionError, runtime::status_board::BackupStatus};
 use tollgate_sys::threads::lower_priority;
 use utoipa::{IntoParams, ToSchema};
 
@@ -56,7 +56,7 @@ pub(crate) fn routes() -> Routes<(Arc<AdminContext>, OperationLock)> {
 )]
 async fn show(State((context, _lock)): State<(Arc<AdminContext>, OperationLock)>) -> Json<ContinuousBackup> {
     let to = context.config.backup.to.as_ref().map(ToString::to_string);
-    Json(ContinuousBackup { to, status: BackupStatus::gather(&context.status) })
+    Json(ContinuousBackup { to, status: context.status.backup() })
 }
 
 #[derive(Deserialize, IntoParams)]

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use tollgate_config::Config;
+use tollgate_export::webhooks::WebhookService;
 use tollgate_node::{
     peers::cluster::Cluster,
     runtime::{
@@ -9,9 +10,8 @@ use tollgate_node::{
         status_board::StatusBoard,
     },
 };
-use tollgate_services::{
-    status::{consumer_lag::ConsumerLagSource, identity::NodeIdentity, node_status::StatusSource},
-    webhooks::WebhookService,
+use tollgate_services::status::{
+    consumer_lag::ConsumerLagSource, identity::NodeIdentity, node_status::StatusSource,
 };
 
 /// The components behind the endpoints for monitoring, backups and cluster administration.

@@ -5,7 +5,7 @@ use axum::{Json, extract::State};
 use serde::Serialize;
 use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_services::export::stats::PartitionExportStatus;
+use tollgate_services::status::exports::PartitionExportStatus;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]

@@ -19,9 +19,9 @@ use tollgate_casework::webhooks::{
     payload::EventType,
     queue::{DeliveryState, WebhookQueue},
 };
+use tollgate_export::webhooks::{new_secret, parse_url, send_test};
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_rules::model::iso;
-use tollgate_services::webhooks::{new_secret, parse_url, send_test};
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 

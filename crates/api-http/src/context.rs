@@ -4,6 +4,7 @@ use crate::error::ApiError;
 use axum::http::StatusCode;
 use std::sync::Arc;
 use tollgate_config::Config;
+use tollgate_export::webhooks::WebhookService;
 use tollgate_node::{
     calls::{latency::Latency, router::CallRouter},
     peers::cluster::Cluster,
@@ -14,7 +15,7 @@ use tollgate_node::{
 };
 use tollgate_services::{
     rules::RulesService, schema_registry::Schemas, sql::SqlService,
-    status::historical_packs::HistoricalExposures, webhooks::WebhookService,
+    status::historical_packs::HistoricalExposures,
 };
 use tollgate_sys::memory_pool::MemoryPool;
 

@@ -3,7 +3,7 @@
 use crate::cli::output::grouped;
 use serde_json::{Value as Json, json};
 use tollgate_config::export::ExportConfig;
-use tollgate_services::export::stats::{ExportState, PartitionExportStatus};
+use tollgate_services::status::exports::{ExportState, PartitionExportStatus};
 
 /// Backlog limit, lower than the default to bound memory use while Kafka is unreachable.
 const BACKLOG_ROWS_MAX: u64 = 1_000_000;

@@ -133,7 +133,7 @@ impl Demo {
             return payments.run(tollgate_metro::registry());
         }
         // The live table already shows a stalled export, so suppress those warnings.
-        start_logging("warn,tollgate_services::export::stats=error", tollgate_config::LogFormat::Text)?;
+        start_logging("warn,tollgate_export::stats=error", tollgate_config::LogFormat::Text)?;
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;

@@ -4,6 +4,7 @@ use crate::{ACCEPTED, Decoder, outcome_of, store, text, volt};
 use csv::StringRecord;
 use std::sync::{Arc, OnceLock};
 use tollgate::cli::rows_of_csv;
+use tollgate_backup::manifest::{self, Manifest};
 use tollgate_client::catalog::DeclaredField;
 use tollgate_config::Config;
 use tollgate_loadgen::replay::{locations::Locations, survey::Survey, tap};
@@ -14,7 +15,6 @@ use tollgate_schema::{
     types::Type,
     value::{Value, convert},
 };
-use tollgate_services::backup::manifest::{self, Manifest};
 use tollgate_sql::{
     ChangeSize, Environment, Partitions, PlanBudget, PlanContext, Script, SqlError, Statement, Usage, plan,
 };

@@ -17,17 +17,16 @@ use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_casework::webhooks::WebhookStatus;
 use tollgate_node::{
-    peers::report::ClusterReport, runtime::status_board::PartitionRole, security::SecurityStatus,
+    peers::report::ClusterReport,
+    runtime::status_board::{BackupStatus, PartitionRole},
+    security::SecurityStatus,
 };
-use tollgate_services::{
-    backup::continuous::BackupStatus,
-    export::stats::{ExportState, PartitionExportStatus},
-    status::{
-        calls::CallStatus,
-        consumer_lag::ConsumerLag,
-        node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
-        storage::{StorageStatus, TableStatus},
-    },
+use tollgate_services::status::{
+    calls::CallStatus,
+    consumer_lag::ConsumerLag,
+    exports::{ExportState, PartitionExportStatus},
+    node_status::{LogStatus, NodeStatus, PortsStatus, ProcessStatus},
+    storage::{StorageStatus, TableStatus},
 };
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {

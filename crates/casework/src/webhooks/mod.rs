@@ -1,4 +1,4 @@
-//! The replicated state of webhooks. The leader's sender is `tollgate_services::webhooks`.
+//! The replicated state of webhooks. The leader's sender is `tollgate_export::webhooks`.
 //!
 //! A webhook reads the built-in streams from stored positions. A message whose first attempt fails moves to
 //! the webhook's retry [`queue`], so that it does not block later messages.

@@ -15,6 +15,7 @@ pub struct StatusBoard {
     partitions: Mutex<BTreeMap<u16, PartitionMetrics>>,
     pub log: Mutex<LogMetrics>,
     pub snapshots: Mutex<SnapshotMetrics>,
+    pub backup: Mutex<BackupStatus>,
     pub recovery: Mutex<RecoveryMetrics>,
     pub disk_tier: Mutex<super::disk_tier::DiskTierStats>,
 }
@@ -71,6 +72,22 @@ pub struct RecoveryMetrics {
     pub blocks: u64,
     /// The number of corrupt snapshots that were skipped.
     pub snapshots_refused: u64,
+}
+
+/// The status of continuous backup.
+#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
+pub struct BackupStatus {
+    /// The time up to which all acknowledged transactions are backed up, in microseconds since the Unix
+    /// epoch. It is 0 if no backup has completed since this node became the leader.
+    pub last_success_us: i64,
+    /// The error of the last attempt, if it failed.
+    pub error: Option<String>,
+    /// The error of the last pruning run, if it failed.
+    pub pruning_error: Option<String>,
+    /// Number of failed attempts since startup.
+    pub failures: u64,
+    /// Bytes written to the target since startup.
+    pub written_bytes: u64,
 }
 
 impl StatusBoard {

@@ -7,6 +7,7 @@ pub mod calls;
 pub mod capacity;
 pub mod connections;
 pub mod consumer_lag;
+pub mod exports;
 pub mod historical_packs;
 pub mod identity;
 pub mod node_status;

@@ -7,12 +7,9 @@
 use super::{
     calls::CallStatus,
     capacity::{CapacityStatus, Growth},
+    exports::{ExportStatusSource, PartitionExportStatus},
     service::{HealthMonitor, ServiceStatus},
     storage::StorageStatus,
-};
-use crate::{
-    backup::continuous::BackupStatus,
-    export::stats::{ExportStats, PartitionExportStatus},
 };
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -26,7 +23,7 @@ use tollgate_node::{
     runtime::{
         disk_tier::DiskTierStats,
         replication::Replication,
-        status_board::{RecoveryMetrics, SnapshotMetrics, StatusBoard},
+        status_board::{BackupStatus, RecoveryMetrics, SnapshotMetrics, StatusBoard},
     },
     security::{Security, SecurityStatus},
     traces::{Tracer, TracesStatus},
@@ -51,8 +48,7 @@ pub struct StatusSource {
     pub latency: Arc<Latency>,
     pub short_procedures: Arc<ShortProcedures>,
     pub high_watermarks: Arc<HighWatermarks>,
-    pub exports: Arc<ExportStats>,
-    pub backup: Arc<Mutex<BackupStatus>>,
+    pub exports: Arc<dyn ExportStatusSource>,
     /// `None` if tracing is off.
     pub tracer: Option<Arc<Tracer>>,
     pub ports: Arc<Ports>,
@@ -207,7 +203,7 @@ impl NodeStatus {
                 Some(_) => source.exports.status(&source.high_watermarks),
                 None => Vec::new(),
             },
-            backup: BackupStatus::gather(source),
+            backup: source.backup(),
             traces: source.tracer.as_ref().map(|tracer| tracer.status()),
             log: LogStatus::gather(&source.board, &source.config),
             snapshots: source.board.snapshots.lock().clone(),
@@ -220,11 +216,12 @@ impl NodeStatus {
     }
 }
 
-impl BackupStatus {
-    pub fn gather(source: &StatusSource) -> Option<BackupStatus> {
+impl StatusSource {
+    /// Returns the status of continuous backup, if it is configured and this node is the leader.
+    pub fn backup(&self) -> Option<BackupStatus> {
         let is_active =
-            source.config.backup.to.is_some() && source.replication.leadership().leader_epoch.is_some();
-        is_active.then(|| source.backup.lock().clone())
+            self.config.backup.to.is_some() && self.replication.leadership().leader_epoch.is_some();
+        is_active.then(|| self.board.backup.lock().clone())
     }
 }
 

@@ -1,0 +1,276 @@
+//! Takes successive incremental backups of a node's files and tracks the data already copied.
+//!
+//! Three techniques keep frequent backups cheap:
+//! - A backup that contains all data of the previous one replaces it. An older manifest remains only if it
+//!   references files that the node has since deleted.
+//! - Small pieces at the end of a segment are merged, so a mostly idle node does not accumulate one piece per
+//!   backup.
+//! - New snapshots are copied between backups. Until they are complete, backups use the older snapshots and a
+//!   longer log.
+//!
+//! The caller handles timing and leadership, and the pruner deletes pieces.
+
+use crate::{
+    archive::Archive,
+    manifest::{Manifest, Piece, StoredFile, parse_piece_name, piece_name},
+    protocol::{self, FileState, Offer, Request},
+    save::PIECE_BYTES,
+    target::{Target, in_parallel},
+};
+use anyhow::{Context, Result, ensure};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Pieces below this size may be merged with the data that follows them.
+const SMALL_PIECE_BYTES: u64 = 1 << 20;
+/// Maximum number of pieces that are buffered and uploaded concurrently.
+const CONCURRENT_PIECES: usize = 4;
+
+/// A consistent view of a node's files.
+pub(super) trait Files: Sync {
+    fn offer(&self) -> &Offer;
+    fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()>;
+    /// Returns the expected CRC of a data file, or `None` for other files.
+    fn checksum(&self, name: &str) -> Option<u32>;
+}
+
+/// A callback that receives the number of bytes just written and returns whether to continue.
+pub(super) type ProgressCallback<'a> = &'a mut dyn FnMut(u64) -> bool;
+
+/// The result of a successful backup.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Outcome {
+    pub taken_us: i64,
+    /// Whether the backup contains all of the node's current files. If so, no uploaded piece is waiting to be
+    /// referenced by a later backup.
+    pub is_caught_up: bool,
+}
+
+/// The state of continuous backup during one leader epoch.
+pub(super) struct Copier<'a> {
+    target: &'a dyn Target,
+    member: u64,
+    retention_s: u64,
+    /// The uploaded part of each file, whether or not a manifest references it yet.
+    copied: BTreeMap<String, StoredFile>,
+    /// The number of leading pieces of each file that a retained manifest references. They must not be
+    /// merged, because continuity between backups is detected by comparing pieces.
+    pinned: BTreeMap<String, usize>,
+    /// The latest backup of this leader epoch. Reset to `None` if the node's files have diverged from that
+    /// backup, or if the node has deleted the backup's last log segment.
+    last: Option<Manifest>,
+    newest_us: i64,
+    /// Names and sizes of the pieces found in the target, used to resume an interrupted first backup.
+    present: BTreeSet<(String, u64)>,
+}
+
+impl<'a> Copier<'a> {
+    /// Resumes from the newest backup taken by `member`. Backups of other members cannot be extended, because
+    /// their log files are not byte-identical.
+    pub(super) fn new(archive: &Archive<'a>, member: u64, retention_s: u64) -> Copier<'a> {
+        let latest = archive.backups().iter().rfind(|backup| backup.member == Some(member));
+        let files = || latest.into_iter().flat_map(|backup| &backup.files);
+        Copier {
+            target: archive.target,
+            member,
+            retention_s,
+            copied: files().map(|file| (file.name.clone(), file.clone())).collect(),
+            pinned: files().map(|file| (file.name.clone(), file.pieces.len())).collect(),
+            last: None,
+            newest_us: archive.backups().last().map_or(0, |backup| backup.taken_us),
+            present: BTreeSet::new(),
+        }
+    }
+
+    /// Returns the request for opening the next [`Files`].
+    pub(super) fn request(&self) -> Request {
+        Request { files: self.copied.values().map(StoredFile::state).collect() }
+    }
+
+    /// Uploads new log data and any required snapshots, then writes the manifest. Returns `None` if
+    /// `on_progress` cancels the backup.
+    pub(super) fn back_up(
+        &mut self,
+        files: &dyn Files,
+        on_progress: ProgressCallback<'_>,
+    ) -> Result<Option<Outcome>> {
+        let offer = files.offer();
+        self.drop_stale_files(offer);
+        let mut backup = Manifest::new(offer, self.retention_s);
+        backup.member = Some(self.member);
+        // Timestamps must increase even if the clock has gone backward.
+        backup.taken_us = offer.taken_us.max(self.newest_us + 1);
+        if self.last.is_none() && self.copied.is_empty() {
+            self.present = self.target.list("pieces")?.into_iter().collect();
+        }
+        if self.last.is_none() && !self.copy_snapshots(files, on_progress)? {
+            return Ok(None);
+        }
+        let is_caught_up = snapshots(offer).all(|file| self.is_copied(file));
+        let offered = offsets(offer);
+        let is_deleted = |file: &&StoredFile| !offered.contains_key(file.name.as_str());
+        let deleted: Vec<StoredFile> =
+            self.last.iter().flat_map(|last| &last.files).filter(is_deleted).cloned().collect();
+        let replaces = !is_caught_up || deleted.is_empty();
+        if let Some(last) = self.last.as_ref().filter(|_| !replaces) {
+            self.pinned = last.files.iter().map(|file| (file.name.clone(), file.pieces.len())).collect();
+        }
+        for segment in offer.files.iter().map(|offered| &offered.file).filter(|file| file.is_segment()) {
+            if !self.copy(files, segment, on_progress)? {
+                return Ok(None);
+            }
+        }
+        let complete = offer.files.iter().filter(|offered| self.is_copied(&offered.file));
+        backup.files = complete.map(|offered| self.copied[&offered.file.name].clone()).collect();
+        backup.files.extend(deleted.into_iter().filter(|_| !is_caught_up));
+        backup.files.sort_by_key(|file| (file.segment().is_none(), file.name.clone()));
+        if !on_progress(0) {
+            return Ok(None);
+        }
+        self.commit_manifest(backup, replaces).map(|taken_us| Some(Outcome { taken_us, is_caught_up }))
+    }
+
+    fn commit_manifest(&mut self, backup: Manifest, replaces: bool) -> Result<i64> {
+        // Update this first, because the write may succeed even if its response is lost.
+        self.newest_us = backup.taken_us;
+        self.target.put(&backup.name(), backup.render().as_bytes())?;
+        self.present.clear();
+        if let Some(before) = self.last.replace(backup).filter(|_| replaces)
+            && let Err(error) = self.target.delete(&before.name())
+        {
+            tracing::debug!("cannot delete a superseded backup; it remains until it expires: {error:#}");
+        }
+        Ok(self.newest_us)
+    }
+
+    /// Uploads the missing snapshots. Returns whether all of them are now complete.
+    pub(super) fn copy_snapshots(
+        &mut self,
+        files: &dyn Files,
+        on_progress: ProgressCallback<'_>,
+    ) -> Result<bool> {
+        for snapshot in snapshots(files.offer()) {
+            if !self.copy(files, snapshot, on_progress)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    /// Uploads a lost piece again, which repairs every backup that references it. Returns `false` if the node
+    /// no longer has the data.
+    pub(super) fn repair(&self, files: &dyn Files, name: &str) -> Result<bool> {
+        let find = || {
+            let (file, offset, crc) = parse_piece_name(name)?;
+            let piece = self.copied.get(file)?.piece_at(offset).filter(|piece| piece.crc == crc)?;
+            let content = read(files, file, offset, piece.bytes).ok()?;
+            (crc32c::crc32c(&content) == crc).then_some(content)
+        };
+        find().map_or(Ok(false), |content| self.target.put(name, &content).map(|()| true))
+    }
+
+    fn is_copied(&self, file: &FileState) -> bool {
+        self.copied.get(&file.name).is_some_and(|copied| copied.bytes() == file.bytes)
+    }
+
+    /// Stops tracking files that the node has deleted or replaced with different content.
+    fn drop_stale_files(&mut self, offer: &Offer) {
+        let offered = offsets(offer);
+        let same_bytes = |name: &str| offered.get(name).copied();
+        let differs = |file: &StoredFile| same_bytes(&file.name).is_some_and(|from| from != file.bytes());
+        let has_gap =
+            |last: &Manifest| last.segments().last().is_none_or(|end| same_bytes(&end.name).is_none());
+        if self.copied.values().any(differs) || self.last.as_ref().is_some_and(has_gap) {
+            self.last = None;
+        }
+        self.copied.retain(|name, file| same_bytes(name) == Some(file.bytes()));
+        self.pinned.retain(|name, _| self.copied.contains_key(name));
+    }
+
+    /// Uploads the missing part of a file. Returns whether the file is now complete.
+    fn copy(
+        &mut self,
+        files: &dyn Files,
+        file: &FileState,
+        on_progress: ProgressCallback<'_>,
+    ) -> Result<bool> {
+        let name = &file.name;
+        if !self.copied.contains_key(name) {
+            verify(files, file)?;
+        }
+        while !self.is_copied(file) {
+            let empty = || StoredFile { name: name.clone(), mark: 0, pieces: Vec::new() };
+            let mut stored = self.copied.get(name).cloned().unwrap_or_else(empty);
+            let pinned = self.pinned.get(name).copied().unwrap_or(0);
+            stored.pieces.truncate(unmerged_piece_count(&stored.pieces, pinned, file.bytes - stored.bytes()));
+            let offsets = (stored.bytes()..file.bytes).step_by(PIECE_BYTES as usize);
+            let offsets: Vec<u64> = offsets.take(CONCURRENT_PIECES).collect();
+            let mut written = 0;
+            for put in in_parallel(self.target, &offsets, |&offset| self.put(files, file, offset)) {
+                let (piece, is_new) = put?;
+                stored.pieces.push(piece);
+                written += if is_new { piece.bytes } else { 0 };
+            }
+            stored.mark =
+                protocol::fingerprint(stored.bytes(), &mut |at, buffer| files.read_at(name, at, buffer))?;
+            self.copied.insert(name.clone(), stored);
+            if !on_progress(written) {
+                return Ok(self.is_copied(file));
+            }
+        }
+        Ok(true)
+    }
+
+    /// Uploads the piece at `offset` unless it already exists. Returns the piece and whether it was uploaded.
+    fn put(&self, files: &dyn Files, file: &FileState, offset: u64) -> Result<(Piece, bool)> {
+        let content = read(files, &file.name, offset, PIECE_BYTES.min(file.bytes - offset))?;
+        let piece = Piece { bytes: content.len() as u64, crc: crc32c::crc32c(&content) };
+        let listed = (piece_name(&file.name, offset, piece.crc), piece.bytes);
+        let is_new = !self.present.contains(&listed);
+        if is_new {
+            self.target.put(&listed.0, &content)?;
+        }
+        Ok((piece, is_new))
+    }
+}
+
+/// Returns the length of the prefix that the target already has, for each offered file.
+fn offsets(offer: &Offer) -> BTreeMap<&str, u64> {
+    offer.files.iter().map(|offered| (offered.file.name.as_str(), offered.from)).collect()
+}
+
+/// Returns the snapshots and their data files. The node offers the data files first, so a manifest never
+/// lists a snapshot without them.
+fn snapshots(offer: &Offer) -> impl Iterator<Item = &FileState> {
+    offer.files.iter().map(|offered| &offered.file).filter(|file| !file.is_segment())
+}
+
+/// Fails if a data file is corrupt. It is uploaded only once, so it would invalidate all later backups.
+fn verify(files: &dyn Files, FileState { name, bytes, .. }: &FileState) -> Result<()> {
+    let Some(expected) = files.checksum(name) else { return Ok(()) };
+    let mut crc = 0;
+    for offset in (0..*bytes).step_by(PIECE_BYTES as usize) {
+        crc = crc32c::crc32c_append(crc, &read(files, name, offset, PIECE_BYTES.min(bytes - offset))?);
+    }
+    ensure!(crc == expected, "the node's data file {name} is corrupt and was not backed up; check the disk");
+    Ok(())
+}
+
+fn read(files: &dyn Files, name: &str, offset: u64, bytes: u64) -> Result<Vec<u8>> {
+    ensure!(bytes <= 4 * PIECE_BYTES, "a piece of {name} exceeds the maximum piece size");
+    let mut content = vec![0; bytes as usize];
+    files.read_at(name, offset, &mut content).with_context(|| format!("cannot read {name}"))?;
+    Ok(content)
+}
+
+/// Returns the number of leading pieces that remain unchanged when a file grows by `new_bytes`.
+///
+/// A small piece is merged with the data after it unless it is at least twice as long as that data. As a
+/// result, at most 20 small pieces remain and a backup rewrites less than 2 MiB.
+fn unmerged_piece_count(pieces: &[Piece], pinned: usize, new_bytes: u64) -> usize {
+    let (mut count, mut tail_bytes) = (pieces.len(), new_bytes);
+    while count > pinned && pieces[count - 1].bytes < SMALL_PIECE_BYTES.min(2 * tail_bytes) {
+        count -= 1;
+        tail_bytes += pieces[count].bytes;
+    }
+    count
+}

@@ -1,0 +1,335 @@
+//! Continuous backup, configured by `[backup]`.
+//!
+//! The leader takes a backup every few seconds (`copier`) and deletes expired data (`pruner`), each on a
+//! dedicated thread. The format is the same as that of `tollgate backup`. Failures are reported and retried;
+//! they never block calls or stop the node.
+
+mod copier;
+mod pruner;
+#[cfg(test)]
+mod tests;
+
+use crate::{
+    PointInTime,
+    archive::Archive,
+    protocol::{Offer, Request},
+    source::{RateLimiter, Source},
+    target::{self, Retries, Target},
+};
+use anyhow::{Context, Result, ensure};
+use copier::{Copier, Files};
+use crossbeam::channel::{Receiver, RecvTimeoutError, Sender, bounded};
+use parking_lot::Mutex;
+use pruner::Pruner;
+use std::{
+    sync::Arc,
+    thread::JoinHandle,
+    time::{Duration, Instant},
+};
+use tollgate_cluster::consensus::LeaderEpoch;
+use tollgate_config::{Config, StorageLocation};
+use tollgate_node::runtime::{
+    replication::Replication,
+    status_board::{BackupStatus, StatusBoard},
+    thread::join,
+};
+use tollgate_sys::{clock, threads::lower_priority};
+
+/// Interval at which a follower checks whether it has become the leader.
+const LEADERSHIP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// Interval between pruning runs, capped at the retention period.
+const PRUNE_INTERVAL: Duration = Duration::from_secs(600);
+/// Time that unreferenced pieces are retained so that running restores can finish, capped at the retention
+/// period.
+const GRACE_PERIOD: Duration = Duration::from_secs(3600);
+/// Number of missed backup intervals after which another node is presumed to have stopped. It is also the
+/// maximum backoff for expensive operations, such as reading all manifests.
+const WAIT_INTERVALS_MAX: u32 = 10;
+/// Interval between warnings about a persistent failure.
+const WARN_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The state that the copier and the pruner share during one leader epoch.
+#[derive(Default)]
+struct PruningState {
+    /// Timestamp of the last backup that contained all of the node's current files.
+    caught_up_us: i64,
+    /// Missing pieces found by the pruner, which the copier should upload again.
+    lost_pieces: Vec<String>,
+}
+
+/// The node components that the backup thread uses.
+pub struct BackupParts {
+    pub config: Arc<Config>,
+    pub replication: Replication,
+    pub cluster_start_ms: i64,
+    pub board: Arc<StatusBoard>,
+}
+
+/// A handle to the continuous backup thread.
+pub struct BackupThread {
+    stop: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+impl BackupThread {
+    /// Validates the configuration at startup without contacting the target. Otherwise, invalid credentials
+    /// or CA files would go unnoticed until the node becomes the leader.
+    pub fn check(config: &Config) -> Result<()> {
+        match &config.backup.to {
+            Some(location @ StorageLocation::Bucket(_)) => {
+                target::open_for_write(location, &config.backup.s3, Retries::Background(None)).map(drop)
+            }
+            Some(StorageLocation::Directory(path)) => target::ensure_not_nested(path),
+            None => Ok(()),
+        }
+        .context("[backup]")
+    }
+
+    /// Starts the thread, or returns `None` if continuous backup is not configured.
+    pub fn start(parts: BackupParts) -> Result<Option<BackupThread>> {
+        let Some(location) = parts.config.backup.to.clone() else { return Ok(None) };
+        let (stop, stopped) = bounded(0);
+        let mut worker = Worker { parts, location, stopped, warned_at: None };
+        let thread = std::thread::Builder::new().name("backup".to_string()).spawn(move || worker.run());
+        Ok(Some(BackupThread { stop, thread: thread.context("cannot start the backup thread")? }))
+    }
+
+    /// Stops the thread, waiting until `deadline` for it to take a final backup.
+    pub fn stop(self, deadline: Instant) {
+        drop(self.stop);
+        join(self.thread, deadline);
+    }
+}
+
+struct Worker {
+    parts: BackupParts,
+    location: StorageLocation,
+    /// A channel that disconnects when the node shuts down.
+    stopped: Receiver<()>,
+    /// The time of the last warning about the current failure.
+    warned_at: Option<Instant>,
+}
+
+/// Sleeps until `until`. Returns `false` as soon as the channel is disconnected.
+fn wait(ended: &Receiver<()>, until: Instant) -> bool {
+    ended.recv_deadline(until) != Err(RecvTimeoutError::Disconnected)
+}
+
+impl BackupParts {
+    fn is_leader(&self, leader_epoch: LeaderEpoch) -> bool {
+        self.replication.leadership().leader_epoch == Some(leader_epoch)
+    }
+
+    fn open(&self, request: &Request) -> Result<Source> {
+        let Config { data_dir, partitions, .. } = &*self.config;
+        Source::open(data_dir, *partitions, &self.replication, self.cluster_start_ms, request)
+    }
+}
+
+/// Rejects a target that contains backups of another database, or that another node has written to within
+/// `takeover_delay`. `offer` is the response to the copier's first request.
+fn ensure_sole_writer(
+    archive: &Archive<'_>,
+    offer: &Offer,
+    member: u64,
+    takeover_delay: Option<Duration>,
+) -> Result<()> {
+    let Some(newest) = archive.backups().last() else { return Ok(()) };
+    newest.ensure_same_database(offer, archive.target)?;
+    let is_local =
+        |name: &str| offer.files.iter().any(|offered| offered.file.name == name && offered.from > 0);
+    let is_own =
+        newest.member == Some(member) && newest.segments().last().is_some_and(|end| is_local(&end.name));
+    let age = Duration::from_micros(offer.taken_us.saturating_sub(newest.taken_us).max(0) as u64);
+    ensure!(
+        is_own
+            || newest.member.is_none()
+            || takeover_delay.is_none_or(|takeover_delay| age >= takeover_delay),
+        "another node has backed up to {} at {}; waiting for it to stop (to back up both nodes, give each \
+         a separate location)",
+        archive.target.describe(),
+        PointInTime(newest.taken_us)
+    );
+    Ok(())
+}
+
+impl Worker {
+    fn run(&mut self) {
+        let mut failures = 0;
+        loop {
+            let outcome = self
+                .parts
+                .replication
+                .leadership()
+                .leader_epoch
+                .map_or(Ok(()), |leader_epoch| self.run_as_leader(leader_epoch));
+            failures = if outcome.is_ok() { 0 } else { WAIT_INTERVALS_MAX.min(failures + 1) };
+            let pause = LEADERSHIP_POLL_INTERVAL.max(self.parts.config.backup.interval() * failures);
+            if let Err(error) = outcome {
+                self.record_failure(&error);
+            }
+            if !wait(&self.stopped, clock::now() + pause) {
+                return;
+            }
+        }
+    }
+
+    /// Takes backups until the leader epoch ends or the node stops. Returns an error only if setup fails.
+    fn run_as_leader(&mut self, leader_epoch: LeaderEpoch) -> Result<()> {
+        let config = self.parts.config.clone();
+        let board = self.parts.board.clone();
+        let replication = self.parts.replication.clone();
+        {
+            let status = &mut *board.backup.lock();
+            status.last_success_us = 0;
+            status.pruning_error = None;
+        }
+        let target = target::open_for_write(&self.location, &config.backup.s3, Retries::Background(None))?;
+        let archive = Archive::open(&*target)?;
+        let mut copier = Copier::new(&archive, replication.member(), config.backup.keep_ms.div_ceil(1000));
+        // In a cluster, leader election ensures a single writer. A standalone node may be a restored copy of
+        // a node that is still running.
+        let takeover_delay = if config.cluster.is_enabled() {
+            None
+        } else {
+            Some(config.backup.interval() * WAIT_INTERVALS_MAX)
+        };
+        ensure_sole_writer(
+            &archive,
+            &self.parts.open(&copier.request())?.offer,
+            replication.member(),
+            takeover_delay,
+        )?;
+
+        let pruning = &Mutex::default();
+        let (end, ended) = bounded::<()>(0);
+        std::thread::scope(|scope| {
+            let is_leader = || replication.leadership().leader_epoch == Some(leader_epoch);
+            let config = &config;
+            let status = &board.backup;
+            let ended = &ended;
+            let pruner = std::thread::Builder::new().name("backup-pruner".to_string());
+            pruner.spawn_scoped(scope, move || prune(archive, config, status, pruning, ended, &is_leader))?;
+            let _end = end;
+            let mut is_last = false;
+            while self.parts.is_leader(leader_epoch) {
+                let next = clock::now() + config.backup.interval();
+                if let Err(error) = self.back_up(&mut copier, &*target, pruning, leader_epoch, next) {
+                    self.record_failure(&error);
+                }
+                if is_last {
+                    break;
+                }
+                is_last = !wait(&self.stopped, next);
+            }
+            Ok(())
+        })
+    }
+
+    /// Takes one backup, then uploads new snapshots until the next backup is due at `next`.
+    fn back_up(
+        &mut self,
+        copier: &mut Copier<'_>,
+        target: &dyn Target,
+        pruning: &Mutex<PruningState>,
+        leader_epoch: LeaderEpoch,
+        next: Instant,
+    ) -> Result<()> {
+        let BackupParts { config, board, .. } = &self.parts;
+        let status = &board.backup;
+        let source = self.parts.open(&copier.request())?;
+        let mut limiter = RateLimiter::new(config.snapshot.bytes_per_second);
+        let mut on_progress = |bytes| {
+            status.lock().written_bytes += bytes;
+            limiter.spend(bytes);
+            self.parts.is_leader(leader_epoch)
+        };
+        let Some(outcome) = copier.back_up(&source, &mut on_progress)? else { return Ok(()) };
+        {
+            let status = &mut *status.lock();
+            if status.last_success_us == 0 || status.error.is_some() {
+                tracing::info!("backing up to {}", target.describe());
+            }
+            (status.last_success_us, status.error) = (source.offer.taken_us, None);
+        }
+
+        if outcome.is_caught_up {
+            pruning.lock().caught_up_us = outcome.taken_us;
+        }
+
+        let lost_pieces = std::mem::take(&mut pruning.lock().lost_pieces);
+        for name in lost_pieces {
+            let resolution = match copier.repair(&source, &name)? {
+                true => "it was copied again from the node",
+                false => "the node no longer has it, so some points in time may not be restorable",
+            };
+            tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
+        }
+        let is_running = || wait(&self.stopped, clock::now());
+        if is_running() {
+            copier.copy_snapshots(&source, &mut |bytes| {
+                on_progress(bytes) && clock::now() < next && is_running()
+            })?;
+        }
+        self.warned_at = None;
+        Ok(())
+    }
+
+    fn record_failure(&mut self, error: &anyhow::Error) {
+        if self.warned_at.is_none_or(|warned_at| warned_at.elapsed() >= WARN_INTERVAL) {
+            tracing::warn!("backup failed and will be retried: {error:#}");
+            self.warned_at = Some(clock::now());
+        }
+        let status = &mut *self.parts.board.backup.lock();
+        status.failures += 1;
+        status.error = Some(format!("{error:#}"));
+    }
+}
+
+/// Runs the pruner thread, which is idle until this node has completed a backup.
+fn prune(
+    archive: Archive<'_>,
+    config: &Config,
+    status: &Mutex<BackupStatus>,
+    pruning: &Mutex<PruningState>,
+    ended: &Receiver<()>,
+    is_leader: &dyn Fn() -> bool,
+) {
+    lower_priority();
+    let (interval, retention) = (config.backup.interval(), Duration::from_millis(config.backup.keep_ms));
+    let mut pruner = Pruner::new(archive, GRACE_PERIOD.min(retention).as_micros() as i64);
+    let mut pause = interval;
+    while wait(ended, clock::now() + pause) {
+        let caught_up_us = pruning.lock().caught_up_us;
+        if caught_up_us == 0 || !clock::is_trusted() {
+            continue;
+        }
+        let outcome = pruner.scan(&clock::wall_us).and_then(|lost_pieces| {
+            pruning.lock().lost_pieces = lost_pieces;
+            pruner.prune(caught_up_us, &|| is_leader() && wait(ended, clock::now()))
+        });
+        let error = outcome.err().map(|error| format!("{error:#}"));
+        pause = PRUNE_INTERVAL.min(retention).max(interval);
+        if let Some(error) = &error {
+            pause = pause.min(interval * WAIT_INTERVALS_MAX);
+            if status.lock().pruning_error.is_none() {
+                tracing::warn!("cannot prune old backups; will retry: {error}");
+            }
+        }
+        status.lock().pruning_error = error;
+    }
+}
+
+impl Files for Source {
+    fn offer(&self) -> &Offer {
+        &self.offer
+    }
+
+    fn read_at(&self, name: &str, offset: u64, buffer: &mut [u8]) -> std::io::Result<()> {
+        self.read(name, offset, buffer)
+    }
+
+    fn checksum(&self, name: &str) -> Option<u32> {
+        self.checksums.get(name).copied()
+    }
+}

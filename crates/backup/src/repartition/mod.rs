@@ -1,0 +1,316 @@
+//! Redistributes a recovered database over another number of partitions, for `tollgate restore --partitions`.
+//!
+//! Tables are copied one at a time. Rows of the disk tier are streamed, and written to new data files as they
+//! accumulate. The result is one snapshot per partition and an empty log. Anything that cannot be carried
+//! over exactly is either an error or counted in a warning.
+
+mod decisions;
+mod homes;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+use crate::{Progress, offline, target::make_directory};
+use anyhow::{Result, anyhow, bail};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    path::Path,
+};
+use tollgate_cluster::{
+    consensus::{FOUNDER, GROUP},
+    log::{GroupAppend, LogBatch, LogStart, Membership},
+    replica::{FOUNDING_INDEX, Position},
+};
+use tollgate_engine::partition::{Partition, PositionedSnapshot};
+use tollgate_node::runtime::disk_tier;
+use tollgate_procedures::builtin::tables::{TollgateGroupsRef, TollgateSessionsRef};
+use tollgate_registry::stored_models;
+use tollgate_rules::{CompiledCatalog, runtime::shared_lists};
+use tollgate_schema::{
+    catalog::{Catalog, TableDef, TableId},
+    derived::BACKFILLS,
+    record::{column_value, decode_row},
+    ring::Ring,
+    row::RowRef,
+    value::Value,
+};
+use tollgate_storage::{
+    Store, WriteError, dynamic,
+    tier::{Direction, DiskError},
+};
+use tollgate_sys::clock;
+
+/// The total size of newly copied rows at which the largest partition moves its share to disk.
+const BUFFER_BYTES: usize = 32 << 20;
+/// Size limit of all copies of stored responses.
+const SESSION_BYTES_MAX: usize = 256 << 20;
+
+/// The options for changing the partition count.
+#[derive(Clone, Copy, Debug)]
+pub struct Repartition {
+    pub partitions: u16,
+    /// Whether to keep one of several decisions that have the same ID and new partition, instead of failing.
+    pub drops_duplicate_ids: bool,
+}
+
+/// A function that moves the rows of a partition's tiered tables to disk.
+type Spill<'a> = &'a dyn Fn(u16, &mut Store) -> Result<()>;
+
+impl Repartition {
+    /// Writes the snapshots and the log to `data_dir`, and returns the warnings.
+    pub(crate) fn run(
+        self,
+        old: &[Partition],
+        data_dir: &Path,
+        progress: &mut dyn Progress,
+    ) -> Result<Vec<String>> {
+        make_directory(&data_dir.join("snapshots"))?;
+        let (directory, sources) =
+            (offline::snapshots(data_dir), Vec::from_iter(old.iter().map(Partition::store)));
+        directory.tier.select(tiered_tables(&sources), 0);
+        let spill = |partition, store: &mut Store| directory.tier.spill(partition, store);
+        let (stores, warnings) = DiskError::catch(|| self.redistribute(&sources, &spill, progress))??;
+        let timestamp_us = old.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
+        let (index, term, members) = (FOUNDING_INDEX + 1, 1, Membership::from_voters(&[FOUNDER]));
+        for (partition, store) in (0..).zip(stores) {
+            let position = Position { index, term };
+            let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
+            directory.write(view, members.clone(), clock::wall_us(), &mut |_| Ok(()))?;
+        }
+        let mut log = offline::create_log(&data_dir.join("log"))?;
+        let start = LogStart { reset: true, index, term, members };
+        log.append(&LogBatch { groups: vec![GroupAppend::reset(GROUP, start)] })?;
+        log.sync()?;
+        ["log", "snapshots"].iter().try_for_each(|name| offline::restrict_to_owner(&data_dir.join(name)))?;
+        Ok(warnings)
+    }
+
+    fn redistribute(
+        self,
+        sources: &[&Store],
+        spill: Spill<'_>,
+        progress: &mut dyn Progress,
+    ) -> Result<(Vec<Store>, Vec<String>)> {
+        let catalog = sources[0].catalog();
+        let tables = || (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view());
+        let rows = |id| sources.iter().map(|store| store.count(id)).sum::<u64>();
+        progress.begin_rows("moving", tables().map(|(id, _)| rows(id)).sum());
+        let mut mover = Mover {
+            catalog,
+            sources,
+            old_ring: &Ring::new(sources.len() as u16),
+            ring: &Ring::new(self.partitions),
+            targets: (0..self.partitions).map(|_| Store::new(catalog.clone())).collect(),
+            buffered: vec![0; usize::from(self.partitions)],
+            spill,
+            progress,
+            warnings: BTreeMap::new(),
+        };
+        tables().filter(|(id, _)| rows(*id) > 0).try_for_each(|(id, table)| mover.table(id, table))?;
+        mover.decisions(self.drops_duplicate_ids)?;
+        mover.totals()?;
+        mover.streams()?;
+        mover.topics()?;
+        if catalog.find("TOLLGATE_LISTS").is_some() {
+            shared_lists::stop_copying(&mut mover.targets[0])?;
+        }
+        let warnings = mover.warnings.iter().map(|(what, count)| format!("{what}: {count}"));
+        Ok((mover.targets, warnings.collect()))
+    }
+}
+
+/// Returns the tables that the server would move to disk, and those that already have rows there.
+fn tiered_tables(sources: &[&Store]) -> BTreeSet<TableId> {
+    let (catalog, _models) = (sources[0].catalog(), stored_models::load(sources[0]));
+    let mut tables = disk_tier::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
+    let ids = 0..catalog.tables.len() as TableId;
+    tables.extend(ids.filter(|id| sources.iter().any(|store| store.has_disk_rows(*id))));
+    tables
+}
+
+/// The state of a redistribution. *Sources* are the old partitions, and *targets* are the new ones.
+struct Mover<'a> {
+    catalog: &'a Catalog,
+    sources: &'a [&'a Store],
+    old_ring: &'a Ring,
+    ring: &'a Ring,
+    targets: Vec<Store>,
+    /// The bytes that each target has received since it was last spilled.
+    buffered: Vec<usize>,
+    spill: Spill<'a>,
+    progress: &'a mut dyn Progress,
+    /// The number of affected items for each warning.
+    warnings: BTreeMap<String, u64>,
+}
+
+/// Returns the target of a row by its partitioning column. A row without one stays with the other rows of
+/// its source.
+fn target_of(ring: &Ring, table: &TableDef, source: usize, row: RowRef<'_>) -> usize {
+    let by_key =
+        table.partition_column.and_then(|key| ring.partition_of_value(&column_value(table, row, key)));
+    by_key.map_or(source % usize::from(ring.partitions()), usize::from)
+}
+
+impl Mover<'_> {
+    /// Copies a table, unless another module is responsible for it.
+    fn table(&mut self, id: TableId, table: &TableDef) -> Result<()> {
+        let (name, ring, all) = (table.name.as_str(), self.ring, self.targets.len());
+        match name {
+            _ if table.is_stream() => Ok(()),
+            _ if table.partition_column.is_some() => {
+                self.route(name, |from, row| target_of(ring, table, from, row))
+            }
+            _ if !table.is_internal() => self.replicate(name, all),
+            // Some counters are read in every partition.
+            "TOLLGATE_DECLARATIONS" | "TOLLGATE_COUNTERS" => self.replicate(name, all),
+            "TOLLGATE_LISTS" => self.replicate(name, 1),
+            "TOLLGATE_TOPICS"
+            | "TOLLGATE_SCHEMAS"
+            | "TOLLGATE_RULESETS"
+            | "TOLLGATE_DEPLOYMENTS"
+            | "TOLLGATE_DRAFTS"
+            | "TOLLGATE_FORMER_ENTRIES"
+            | "TOLLGATE_RUNS"
+            | "TOLLGATE_ACCOUNTS"
+            | "TOLLGATE_WEBHOOKS"
+            | "TOLLGATE_DELIVERIES"
+            | "TOLLGATE_MODELS"
+            | "TOLLGATE_MODEL_CHUNKS" => self.route(name, |_, _| 0),
+            "TOLLGATE_GROUPS" => self.route(name, |_, row| {
+                ring.partition_of_bytes(TollgateGroupsRef::from(row).group_id().as_bytes()).into()
+            }),
+            // Cases move with their decisions.
+            "TOLLGATE_CASES" | "TOLLGATE_CASE_COUNTS" | "TOLLGATE_COMMENTS" => Ok(()),
+            // See `Mover::totals`.
+            "TOLLGATE_INDEXER" | "TOLLGATE_RELABELED" | "TOLLGATE_SEARCH_BLOCKS" | "TOLLGATE_TOTALS" => {
+                Ok(())
+            }
+            "TOLLGATE_SESSIONS" => self.sessions(id),
+            // A backfill is idempotent, so it can start over.
+            BACKFILLS => self.each_row(name, |mover, _, _, row| {
+                let values = [column_value(table, row, 0), Value::Varbinary(Vec::new())];
+                (0..all).try_for_each(|target| mover.upsert(target, id, &values))
+            }),
+            _ if [decisions::TABLES, streams::TABLES, topics::TABLES].concat().contains(&name) => Ok(()),
+            _ => {
+                bail!("cannot redistribute the unknown system table {name}; use a newer version of tollgate")
+            }
+        }
+    }
+
+    /// Calls `visit` with the table's ID, the source and the row, for each row of a table if it exists.
+    fn each_row(
+        &mut self,
+        table: &str,
+        mut visit: impl FnMut(&mut Self, TableId, usize, RowRef<'_>) -> Result<()>,
+    ) -> Result<()> {
+        let Some(id) = self.catalog.find(table) else { return Ok(()) };
+        for (source, store) in self.sources.iter().enumerate() {
+            for row in store.reader(id).rows(Direction::Forward) {
+                visit(self, id, source, row.row())?;
+                self.progress.add(1);
+            }
+        }
+        Ok(())
+    }
+
+    fn route(&mut self, table: &str, target_of: impl Fn(usize, RowRef<'_>) -> usize) -> Result<()> {
+        self.each_row(table, |mover, id, source, row| mover.insert(target_of(source, row), id, row))
+    }
+
+    /// Copies the rows of source 0 to the first `count` targets.
+    fn replicate(&mut self, table: &str, count: usize) -> Result<()> {
+        self.each_row(table, |mover, id, source, row| match source {
+            0 => (0..count).try_for_each(|target| mover.insert(target, id, row)),
+            _ => Ok(()),
+        })
+    }
+
+    /// Copies the stored responses, newest first. They do not record their partitioning key, so each goes to
+    /// every target that takes over keys from its source.
+    fn sessions(&mut self, table: TableId) -> Result<()> {
+        let mut heirs = vec![BTreeSet::new(); self.sources.len()];
+        // Multi-partition calls use partition 0.
+        heirs[0].insert(0);
+        for ((_, old), (_, new)) in self.old_ring.tokens().zip(self.ring.tokens()) {
+            heirs[usize::from(old)].insert(usize::from(new));
+        }
+        let rows = self
+            .sources
+            .iter()
+            .zip(&heirs)
+            .flat_map(|(it, heirs)| it.scan(table).map(move |row| (row, heirs)));
+        let (mut rows, mut bytes) = (Vec::from_iter(rows), 0);
+        rows.sort_by_key(|(row, _)| Reverse(TollgateSessionsRef::from(row.row()).at()));
+        for (row, heirs) in rows {
+            let (row, mut is_lost) = (row.row(), false);
+            let values = decode_row(self.catalog.table(table), row);
+            for &target in heirs {
+                match dynamic::find(&self.targets[target], table, &values[..1])? {
+                    None if bytes < SESSION_BYTES_MAX => {
+                        self.insert(target, table, row)?;
+                        bytes += row.fixed.len() + row.tail.len();
+                    }
+                    found => is_lost |= found.as_ref() != Some(&values),
+                }
+            }
+            self.warn(
+                "idempotency keys whose responses were dropped; do not retry their calls",
+                is_lost.into(),
+            );
+            self.progress.add(1);
+        }
+        Ok(())
+    }
+
+    fn insert(&mut self, target: usize, table: TableId, row: RowRef<'_>) -> Result<()> {
+        let Some(duplicate) = self.insert_unique(target, table, row)? else { return Ok(()) };
+        let values = decode_row(self.catalog.table(table), row);
+        bail!(
+            "{}: the row ({:.200}) conflicts with a row of another partition; change one of them and take a \
+             new backup",
+            duplicate.message(self.catalog),
+            Vec::from_iter(values.iter().map(Value::to_string)).join(", ")
+        )
+    }
+
+    /// Inserts a row, or returns the error for the unique constraint that it violates.
+    fn insert_unique(
+        &mut self,
+        target: usize,
+        table: TableId,
+        row: RowRef<'_>,
+    ) -> Result<Option<WriteError>> {
+        match self.targets[target].insert(table, row) {
+            Ok(()) => self.commit(target).map(|()| None),
+            Err(error @ WriteError::Duplicate { .. }) => Ok(Some(error)),
+            Err(error) => Err(anyhow!(error.message(self.catalog))),
+        }
+    }
+
+    fn upsert(&mut self, target: usize, table: TableId, values: &[Value]) -> Result<()> {
+        dynamic::upsert(&mut self.targets[target], table, values, &[], 0)?;
+        self.commit(target)
+    }
+
+    /// Discards the undo records and effects of a write, and keeps the buffered rows within their limit.
+    fn commit(&mut self, target: usize) -> Result<()> {
+        let store = &mut self.targets[target];
+        store.release_to(store.mark());
+        self.buffered[target] += store.take_effects().len();
+        if self.buffered.iter().sum::<usize>() > BUFFER_BYTES {
+            let largest = (0..self.targets.len()).max_by_key(|at| self.buffered[*at]).unwrap_or(target);
+            (self.spill)(largest as u16, &mut self.targets[largest])?;
+            self.buffered[largest] = 0;
+        }
+        Ok(())
+    }
+
+    fn warn(&mut self, what: &str, count: u64) {
+        if count > 0 {
+            *self.warnings.entry(what.to_string()).or_default() += count;
+        }
+    }
+}

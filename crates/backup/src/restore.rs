@@ -1,0 +1,366 @@
+//! Restores a data directory from a backup, after verifying all required files.
+//!
+//! The restore uses the newest snapshots that do not go past the target time. The log is rewritten to contain
+//! only the entries between those snapshots and the target time.
+
+use crate::{
+    PointInTime, Progress,
+    archive::{Archive, PieceError, RestoreSource},
+    manifest::StoredFile,
+    offline::{self, Contents},
+    repartition::Repartition,
+    target::{LOST_AND_FOUND, ensure_not_nested, make_directory},
+    timeline::{Plan, Timeline, TimelineError},
+};
+use anyhow::{Context, Result, bail, ensure};
+use std::{
+    collections::BTreeSet,
+    fs::{self, File, OpenOptions},
+    io::{self, Write},
+    os::unix::fs::OpenOptionsExt,
+    path::Path,
+};
+use tollgate_cluster::{
+    log::{CopiedLog, GroupAppend, LogBatch},
+    snapshot::{self, SnapshotHeader},
+};
+use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORED};
+
+/// The subdirectory that holds the backup's own partitions while their rows are redistributed.
+const STAGING: &str = "repartitioning";
+
+/// A restore plan whose files have all been read and verified.
+pub struct Restorable<'a> {
+    archive: &'a Archive<'a>,
+    source: RestoreSource<'a>,
+    pub plan: Plan,
+    /// Error messages for unusable snapshots. The plan uses older snapshots and a longer log instead.
+    pub corrupt: Vec<String>,
+}
+
+impl<'a> Restorable<'a> {
+    /// Reads and verifies the files needed to restore to `until_us`, or to the end of the newest backup if it
+    /// is `None`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no backup covers that time, or if required data is corrupt or unavailable.
+    pub fn verify(
+        archive: &'a Archive<'a>,
+        until_us: Option<i64>,
+        progress: &mut dyn Progress,
+    ) -> Result<Restorable<'a>> {
+        let source = archive.choose(until_us)?;
+        let (plan, corrupt) = plan(archive, &source, until_us, progress)?;
+        let plan = plan.map_err(|timeline_error| explain(timeline_error, archive, &source, progress))?;
+        Ok(Restorable { archive, source, plan, corrupt })
+    }
+
+    /// Returns the latest point in time that the selected backup covers.
+    pub fn latest_us(&self) -> i64 {
+        self.source.backup.taken_us
+    }
+
+    pub fn partitions(&self) -> u16 {
+        self.source.backup.partitions
+    }
+
+    /// Writes the data directory and verifies it by running recovery.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `data_dir` exists and is not empty, or if writing or recovery fails. Any files written so far
+    /// are removed.
+    pub fn write(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<Contents> {
+        Self::create_directory(data_dir, self.partitions(), || self.write_files(data_dir, progress))
+    }
+
+    /// Like [`Restorable::write`], but changes the partition count. Also returns a warning for each kind of
+    /// data that could not be carried over exactly.
+    pub fn write_repartitioned(
+        &self,
+        data_dir: &Path,
+        options: Repartition,
+        progress: &mut dyn Progress,
+    ) -> Result<(Contents, Vec<String>)> {
+        let (staging, mut warnings) = (data_dir.join(STAGING), Vec::new());
+        let contents = Self::create_directory(data_dir, options.partitions, || {
+            self.write_files(&staging, progress)?;
+            warnings = options.run(&offline::recover(&staging, self.partitions())?, data_dir, progress)?;
+            fs::remove_dir_all(&staging).with_context(|| format!("cannot remove {}", staging.display()))?;
+            create(&data_dir.join(RESTORED))?;
+            // Exports and backups of the old partitions cannot be continued, so this is a new database.
+            directory::write_new_identity(data_dir, options.partitions)
+        })?;
+        Ok((contents, warnings))
+    }
+
+    fn create_directory(
+        data_dir: &Path,
+        partitions: u16,
+        fill: impl FnOnce() -> Result<()>,
+    ) -> Result<Contents> {
+        ensure_not_nested(data_dir)?;
+        ensure_empty(data_dir)?;
+        let is_new = !data_dir.exists();
+        make_directory(data_dir)?;
+        let written = fill().and_then(|()| {
+            let contents = offline::recover_and_count(data_dir, partitions);
+            contents.context("cannot open the restored data, so it was removed")
+        });
+        if written.is_err() {
+            for name in ["log", "snapshots", STAGING] {
+                // Ignore cleanup errors in favor of the original one. The next attempt reports any leftovers.
+                let _ = fs::remove_dir_all(data_dir.join(name));
+            }
+            let _ = fs::remove_file(data_dir.join("schema.sql"));
+            let _ = fs::remove_file(data_dir.join("identity.toml"));
+            let _ = fs::remove_file(data_dir.join(RESTORED));
+            let _ = fs::remove_file(data_dir.join(NO_COMPILED_SCHEMAS));
+            if is_new {
+                let _ = fs::remove_dir(data_dir);
+            }
+        }
+        written
+    }
+
+    fn write_files(&self, data_dir: &Path, progress: &mut dyn Progress) -> Result<()> {
+        let files: Vec<&StoredFile> = self.used_files().collect();
+        let log_bytes: u64 = self.source.segments.iter().map(|file| file.bytes()).sum();
+        progress.begin("writing", files.iter().map(|file| file.bytes()).sum::<u64>() + log_bytes);
+        let snapshots = data_dir.join("snapshots");
+        make_directory(&snapshots)?;
+        for file in files {
+            let path = snapshots.join(&file.name);
+            let copy = || -> io::Result<()> {
+                let mut new = create(&path)?;
+                io::copy(&mut self.archive.read(file), &mut new)?;
+                new.sync_all()
+            };
+            copy().with_context(|| format!("cannot write {}", path.display()))?;
+            progress.add(file.bytes());
+        }
+        self.write_log(&data_dir.join("log"), progress)?;
+        let backup = self.source.backup;
+        create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
+        // Write the identity file last, so that a server cannot start on a partial restore.
+        let texts = [("schema.sql", &backup.schema), ("identity.toml", &backup.identity)];
+        for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
+            let path = data_dir.join(name);
+            let write = || -> io::Result<()> {
+                let mut new = create(&path)?;
+                new.write_all(text.as_bytes())?;
+                new.sync_all()?;
+                File::open(&snapshots)?.sync_all()?;
+                File::open(data_dir)?.sync_all()
+            };
+            write().with_context(|| format!("cannot write {}", path.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the snapshots that the plan uses, and their data files.
+    fn used_files(&self) -> impl Iterator<Item = &'a StoredFile> {
+        let used = (0..)
+            .zip(&self.plan.bases)
+            .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
+        let mut used: BTreeSet<String> = used.collect();
+        for (group, base) in (0..).zip(&self.plan.bases) {
+            used.extend(base.data_files.iter().map(|file| snapshot::data_file_name(group, file.id)));
+        }
+        self.source
+            .snapshots
+            .iter()
+            .chain(self.source.data_files.values())
+            .copied()
+            .filter(move |file| used.contains(&file.name))
+    }
+
+    fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
+        let mut writer = offline::create_log(directory)?;
+        let start_records = self.plan.start_records();
+        writer.append(&LogBatch { groups: start_records.clone() })?;
+        let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
+        for file in &self.source.segments {
+            let mut visit = |sequence, parts: Vec<GroupAppend>| {
+                reached = sequence;
+                if !(self.plan.first_sequence..=self.plan.last_sequence).contains(&sequence)
+                    || outcome.is_err()
+                {
+                    return;
+                }
+                outcome = writer.append(&LogBatch { groups: self.plan.entries(&start_records, &parts) });
+            };
+            let read = read_segment(self.archive, file, &mut log, &mut visit);
+            progress.add(file.bytes());
+            // Corruption after the last required record does not matter.
+            if reached >= self.plan.last_sequence {
+                break;
+            }
+            read?;
+        }
+        outcome?;
+        writer.sync()?;
+        offline::restrict_to_owner(directory)
+    }
+}
+
+/// Reads and verifies the selected files. Returns the restore plan and an error message for each unusable
+/// snapshot.
+fn plan(
+    archive: &Archive<'_>,
+    source: &RestoreSource<'_>,
+    until_us: Option<i64>,
+    progress: &mut dyn Progress,
+) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
+    let files = source.segments.iter().chain(&source.snapshots).chain(source.data_files.values());
+    progress.begin("checking", files.map(|file| file.bytes()).sum());
+    let (mut snapshots, mut corrupt, mut unavailable) = (Vec::new(), Vec::new(), None);
+    let mut verified = BTreeSet::new();
+    for file in &source.snapshots {
+        match check_snapshot(archive, source, file, &mut verified, progress) {
+            Ok(Ok(head)) => snapshots.push(head),
+            Ok(Err(reason)) => corrupt.push(format!("{} is corrupt: {reason}", file.name)),
+            Err(error) => {
+                corrupt.push(error.to_string());
+                unavailable = unavailable.or((error.kind() != io::ErrorKind::InvalidData).then_some(error));
+            }
+        }
+        progress.add(file.bytes());
+    }
+    let created_us = source.backup.cluster_start_ms.saturating_mul(1000);
+    let mut timeline = Timeline::new(source.backup.partitions, snapshots, created_us, until_us);
+    let mut log = CopiedLog::default();
+    for file in &source.segments {
+        let mut visit = |sequence, parts: Vec<GroupAppend>| timeline.record(sequence, &parts);
+        let read = read_segment(archive, file, &mut log, &mut visit);
+        // The rest of the log is not needed, so any corruption in it is ignored.
+        if timeline.is_resolved() {
+            break;
+        }
+        read.map_err(|error| match error {
+            PieceError::Corrupt(_) => anyhow::Error::new(error)
+                .context(corrupt_log_hint(timeline.seen_us(), source.backup.taken_us)),
+            PieceError::Unavailable(_) => error.into(),
+        })?;
+        progress.add(file.bytes());
+    }
+    match (timeline.finish(), unavailable) {
+        // Planning may have failed only because a snapshot could not be fetched.
+        (Err(_), Some(error)) => Err(error.into()),
+        (Err(error @ TimelineError::NoSnapshot(_)), None) if !corrupt.is_empty() => {
+            Err(PieceError::Corrupt(format!("{error}: {}", corrupt.join("; "))).into())
+        }
+        (plan, _) => Ok((plan, corrupt)),
+    }
+}
+
+/// Verifies a snapshot and those of its data files that are not yet `verified`. The inner error describes
+/// corrupt content.
+fn check_snapshot(
+    archive: &Archive<'_>,
+    source: &RestoreSource<'_>,
+    file: &StoredFile,
+    verified: &mut BTreeSet<String>,
+    progress: &mut dyn Progress,
+) -> io::Result<Result<SnapshotHeader, String>> {
+    let checked = snapshot::check(&mut archive.read(file))?;
+    let Ok(head) = &checked else { return Ok(checked) };
+    for expected in &head.files {
+        let name = snapshot::data_file_name(head.group, expected.id);
+        match source.data_files.get(name.as_str()) {
+            None => return Ok(Err(format!("its data file {name} is not in the backup"))),
+            Some(_) if verified.contains(&name) => continue,
+            Some(file) if archive.check_data_file(file, expected)? => progress.add(expected.bytes),
+            Some(_) => return Ok(Err(format!("its data file {name} does not match its checksum"))),
+        }
+        verified.insert(name);
+    }
+    Ok(checked)
+}
+
+fn read_segment(
+    archive: &Archive<'_>,
+    file: &StoredFile,
+    log: &mut CopiedLog,
+    visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
+) -> Result<(), PieceError> {
+    let (segment, corruption) = archive.read_segment(file);
+    let read = log.read(&segment, visit);
+    match corruption {
+        Some(corruption) => Err(corruption),
+        None => read.map_err(|reason| PieceError::Corrupt(format!("{} is corrupt: {reason}", file.name))),
+    }
+}
+
+/// Returns the error message for a corrupt log. `last_us` is the time of the last change before the
+/// corruption. A restore to just before that time does not need the corrupt data.
+fn corrupt_log_hint(last_us: Option<i64>, taken_us: i64) -> String {
+    let taken = PointInTime(taken_us);
+    match last_us {
+        Some(last_us) => format!(
+            "the backup taken at {taken} is corrupt; to restore the intact part of its log, try --until {}",
+            PointInTime(last_us - 1)
+        ),
+        None => format!("the backup taken at {taken} is corrupt; restore an earlier one with --until"),
+    }
+}
+
+/// Converts a planning error for display. If the target time is too early, lists the restorable time ranges.
+fn explain(
+    timeline_error: TimelineError,
+    archive: &Archive<'_>,
+    source: &RestoreSource<'_>,
+    progress: &mut dyn Progress,
+) -> anyhow::Error {
+    let TimelineError::TooEarly { earliest_us } = timeline_error else { return timeline_error.into() };
+    let mut ranges = Vec::new();
+    for (first, last) in archive.chains() {
+        let earliest_us = if first.taken_us == source.backup.taken_us {
+            Some(earliest_us)
+        } else {
+            match earliest_restorable_us(archive, first.taken_us, progress) {
+                Ok(earliest_us) => earliest_us,
+                Err(error) if matches!(error.downcast_ref(), Some(PieceError::Corrupt(_))) => None,
+                Err(error) => return error,
+            }
+        };
+        let range =
+            |earliest_us| format!("from {} to {}", PointInTime(earliest_us), PointInTime(last.taken_us));
+        ranges.extend(earliest_us.map(range));
+    }
+    anyhow::anyhow!("no backup covers the requested time; available ranges: {}", ranges.join(", and "))
+}
+
+/// Returns the earliest restorable time of the first backup in a chain, or `None` if that backup is corrupt.
+fn earliest_restorable_us(
+    archive: &Archive<'_>,
+    taken_us: i64,
+    progress: &mut dyn Progress,
+) -> Result<Option<i64>> {
+    let source = archive.choose(Some(taken_us))?;
+    let (plan, _) = plan(archive, &source, Some(taken_us), progress)?;
+    Ok(plan.ok().map(|plan| plan.earliest_us))
+}
+
+fn create(path: &Path) -> io::Result<File> {
+    OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
+}
+
+fn ensure_empty(data_dir: &Path) -> Result<()> {
+    let shown = data_dir.display();
+    match fs::read_dir(data_dir) {
+        Ok(mut entries) => {
+            let is_other = |entry: io::Result<fs::DirEntry>| {
+                entry.is_ok_and(|entry| entry.file_name() != LOST_AND_FOUND)
+            };
+            ensure!(
+                !entries.any(is_other),
+                "{shown} is not empty; specify a new directory or remove its contents"
+            );
+            Ok(())
+        }
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => bail!("cannot read directory {shown}: {error}"),
+    }
+}

@@ -1,0 +1,282 @@
+//! The node's side of a backup. It opens a consistent set of snapshots and log segments, then streams them on
+//! a dedicated low-priority thread.
+//!
+//! Open files remain readable after deletion, and the log does not recycle segments that a backup has
+//! borrowed. Logging and snapshots can therefore continue, but the disk space of obsolete files is not freed
+//! until the backup ends. If too many data files are missing from the backup to hold them all open, their
+//! removal is suspended instead.
+
+use crate::protocol::{self, FileState, Offer, OfferedFile, Request};
+use anyhow::{Context, Result, bail};
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, ErrorKind},
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+use tollgate_cluster::{
+    consensus::GROUP,
+    disk::{Disk, DiskFile, RealDisk},
+    log::{self, LogFiles},
+    replica::FOUNDING_INDEX,
+    snapshot,
+};
+use tollgate_config::limits;
+use tollgate_node::runtime::{directory, disk_tier, log_thread, replication::Replication};
+use tollgate_sys::clock;
+
+/// Timeout for borrowing the segments. The log thread responds between rounds, so only a failing disk takes
+/// this long.
+const BORROW_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum number of attempts to open a consistent set of files. An attempt fails only if two snapshots
+/// complete between opening the snapshots and borrowing the log.
+const ATTEMPTS_MAX: u32 = 10;
+/// Maximum number of data files that a backup holds open.
+const OPEN_DATA_FILES_MAX: usize = 128;
+
+/// A consistent set of open files, ready to be backed up.
+pub struct Source {
+    pub offer: Offer,
+    files: BTreeMap<String, Arc<dyn DiskFile>>,
+    /// The checksums of the data files, according to the snapshots.
+    pub(crate) checksums: BTreeMap<String, u32>,
+    /// The directory of the data files that are not in `files`.
+    directory: PathBuf,
+    /// A lock that prevents the removal of data files.
+    pin: Option<File>,
+    _log: LogFiles,
+}
+
+/// The files already in the backup, by name.
+type ExistingFiles<'a> = BTreeMap<&'a str, &'a FileState>;
+
+struct SnapshotFile {
+    group: u32,
+    index: u64,
+    file: Arc<dyn DiskFile>,
+}
+
+impl Source {
+    /// Opens files that contain every transaction acknowledged before this call. `request` lists the data
+    /// that does not need to be sent.
+    pub fn open(
+        data_dir: &Path,
+        partitions: u16,
+        replication: &Replication,
+        cluster_start_ms: i64,
+        request: &Request,
+    ) -> Result<Source> {
+        let identity = directory::identity_for_backup(data_dir)?;
+        // Only legacy data directories have a separate schema file.
+        let schema = std::fs::read_to_string(data_dir.join("schema.sql")).unwrap_or_default();
+        let existing: ExistingFiles<'_> =
+            request.files.iter().map(|file| (file.name.as_str(), file)).collect();
+        for _ in 0..ATTEMPTS_MAX {
+            let taken_us = clock::wall_us();
+            let directory = data_dir.join("snapshots");
+            let pin = RealDisk.create_dir(&directory).and_then(|()| disk_tier::pin_files(&directory));
+            let pin = Some(pin.with_context(|| format!("cannot lock {}", directory.display()))?);
+            // Open the snapshots first, so that none is ahead of the log (invariant 24).
+            let snapshots = open_snapshots(&RealDisk, &directory)?;
+            let log = borrow_log(replication)?;
+            let positions: Vec<_> = snapshots.iter().map(|found| (found.group, found.index)).collect();
+            let start = log.starts.iter().find(|(group, _)| *group == GROUP).map_or(0, |&(_, index)| index);
+            if !covers(start, partitions, &positions) {
+                continue;
+            }
+            let (mut offered, mut files) = (Vec::new(), BTreeMap::new());
+            for segment in &log.segments {
+                let name = log::segment_file_name(segment.number);
+                offered.push(offer(name.clone(), &segment.file, segment.bytes, &existing)?);
+                files.insert(name, segment.file.clone());
+            }
+            let offer = Offer {
+                version: 1,
+                taken_us,
+                partitions,
+                cluster_start_ms,
+                identity,
+                schema,
+                files: offered,
+            };
+            let mut source = Source { offer, files, checksums: BTreeMap::new(), directory, pin, _log: log };
+            source.add_data_files(&snapshots, &existing)?;
+            for SnapshotFile { group, index, file } in snapshots {
+                let name = snapshot::file_name(group, index);
+                source.offer.files.push(self::offer(name.clone(), &file, file.len()?, &existing)?);
+                source.files.insert(name, file);
+            }
+            return Ok(source);
+        }
+        bail!("snapshots are too frequent to take a consistent backup; increase snapshot.log_bytes")
+    }
+
+    /// Offers the data files of `snapshots`, and releases the pin if all files to be copied are open.
+    fn add_data_files(&mut self, snapshots: &[SnapshotFile], existing: &ExistingFiles<'_>) -> Result<()> {
+        let mut sizes = BTreeMap::new();
+        for SnapshotFile { group, index, file } in snapshots {
+            let files = match snapshot::read_header(&**file) {
+                // Verification reports a corrupt snapshot, and a restore uses the previous one.
+                Err(error) if matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
+                    continue;
+                }
+                head => {
+                    head.with_context(|| format!("cannot read {}", snapshot::file_name(*group, *index)))?
+                        .files
+                }
+            };
+            for file in files {
+                let name = snapshot::data_file_name(*group, file.id);
+                self.checksums.insert(name.clone(), file.crc);
+                sizes.insert(name, file.bytes);
+            }
+        }
+        let mut missing = 0;
+        for (name, bytes) in sizes {
+            self.offer.version = protocol::VERSION;
+            // The name of a data file identifies its content.
+            if let Some(&file) = existing.get(name.as_str()).filter(|file| file.bytes == bytes) {
+                self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });
+                continue;
+            }
+            let failed = || format!("cannot read the data file {name}");
+            let file = RealDisk.open(&self.directory.join(&name)).with_context(failed)?;
+            self.offer.files.push(offer(name.clone(), &file, bytes, existing).with_context(failed)?);
+            missing += 1;
+            if missing <= OPEN_DATA_FILES_MAX {
+                self.files.insert(name, file);
+            }
+        }
+        self.pin.take_if(|_| missing <= OPEN_DATA_FILES_MAX);
+        Ok(())
+    }
+
+    /// Reads part of an offered file.
+    pub(crate) fn read(&self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        match self.files.get(name) {
+            Some(file) => file.read_at(offset, buffer),
+            None => RealDisk.open(&self.directory.join(name))?.read_at(offset, buffer),
+        }
+    }
+
+    /// Sends the offer and the file data at up to `bytes_per_second` (0 means unlimited). `send` may block
+    /// for backpressure, and returns `false` if the client has disconnected.
+    pub fn send(self, bytes_per_second: u64, send: &mut dyn FnMut(Vec<u8>) -> bool) {
+        let offer = serde_json::to_vec(&self.offer).expect("an offer contains only strings and numbers");
+        if !send(protocol::frame(&offer)) {
+            return;
+        }
+        let mut limiter = RateLimiter::new(bytes_per_second);
+        for offered in &self.offer.files {
+            let mut from = offered.from;
+            while from < offered.file.bytes {
+                let bytes = (offered.file.bytes - from).min(limits::BACKUP_CHUNK_BYTES as u64);
+                let mut chunk = vec![0; bytes as usize];
+                if let Err(error) = self.read(&offered.file.name, from, &mut chunk) {
+                    tracing::error!(%error, "backup aborted: cannot read {}", offered.file.name);
+                    send(protocol::failure(&format!("cannot read {}: {error}", offered.file.name)));
+                    return;
+                }
+                if !send(protocol::frame(&chunk)) {
+                    return;
+                }
+                from += bytes;
+                limiter.spend(bytes);
+            }
+        }
+        if send(protocol::frame(&[])) {
+            let ms = limiter.started.elapsed().as_millis() as u64;
+            tracing::info!(bytes = limiter.spent, ms, "backup sent");
+        }
+    }
+}
+
+fn open_snapshots(disk: &dyn Disk, directory: &Path) -> Result<Vec<SnapshotFile>> {
+    let mut found = Vec::new();
+    let names = match disk.list(directory) {
+        Ok(names) => names,
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(found),
+        Err(error) => return Err(error).with_context(|| format!("{}", directory.display())),
+    };
+    for name in names {
+        let Some((group, index)) = snapshot::parse_file_name(&name) else { continue };
+        match disk.open(&directory.join(&name)) {
+            Ok(file) => found.push(SnapshotFile { group, index, file }),
+            // The file was deleted because a newer snapshot replaced it. The caller checks whether the
+            // remaining snapshots suffice.
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => return Err(error).with_context(|| format!("cannot open {name}")),
+        }
+    }
+    Ok(found)
+}
+
+fn borrow_log(replication: &Replication) -> Result<LogFiles> {
+    let (sender, files) = crossbeam::channel::bounded(1);
+    replication.send_to_log(log_thread::Request::Lend(sender));
+    files.recv_timeout(BORROW_TIMEOUT).context("timed out waiting for the log thread")
+}
+
+/// Returns whether the log is complete or every partition has a snapshot at or after the log's `start` index.
+fn covers(start: u64, partitions: u16, snapshots: &[(u32, u64)]) -> bool {
+    let reaches = |partition| snapshots.iter().any(|&(group, index)| group == partition && index >= start);
+    start <= FOUNDING_INDEX || (0..u32::from(partitions)).all(reaches)
+}
+
+/// Builds the offer entry for a file, skipping any prefix that the backup already has.
+fn offer(
+    name: String,
+    file: &Arc<dyn DiskFile>,
+    bytes: u64,
+    existing: &ExistingFiles<'_>,
+) -> Result<OfferedFile> {
+    let mark = |bytes| protocol::fingerprint(bytes, &mut |at, buffer| file.read_at(at, buffer));
+    let mut from = 0;
+    if let Some(existing) = existing.get(name.as_str()).filter(|existing| existing.bytes <= bytes)
+        && mark(existing.bytes)? == existing.mark
+    {
+        from = existing.bytes;
+    }
+    Ok(OfferedFile { file: FileState { mark: mark(bytes)?, name, bytes }, from })
+}
+
+/// A limit on the read rate, which keeps the log's sync latency low.
+pub(crate) struct RateLimiter {
+    bytes_per_second: u64,
+    started: Instant,
+    spent: u64,
+}
+
+impl RateLimiter {
+    /// Creates a limiter. A rate of 0 means unlimited.
+    pub(crate) fn new(bytes_per_second: u64) -> RateLimiter {
+        RateLimiter { bytes_per_second, started: clock::now(), spent: 0 }
+    }
+
+    /// Accounts for `bytes` and sleeps if the rate has been exceeded.
+    pub(crate) fn spend(&mut self, bytes: u64) {
+        self.spent += bytes;
+        if self.bytes_per_second == 0 {
+            return;
+        }
+        let due = Duration::from_secs_f64(self.spent as f64 / self.bytes_per_second as f64);
+        if let Some(ahead) = due.checked_sub(self.started.elapsed()) {
+            std::thread::park_timeout(ahead);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::covers;
+
+    #[test]
+    fn compacted_log_requires_a_snapshot_of_each_partition() {
+        assert!(covers(1, 2, &[]), "a complete log needs no snapshots");
+        assert!(covers(7, 2, &[(0, 7), (1, 8)]));
+        assert!(covers(7, 1, &[(0, 3), (0, 9)]));
+        assert!(!covers(7, 2, &[(0, 6), (1, 9)]), "the log was compacted past the snapshot of partition 0");
+    }
+}

@@ -1,0 +1,214 @@
+//! At-least-once export to Kafka.
+//!
+//! One thread and one idempotent producer send the rows of all streams and partitions in order. After a
+//! failure, a new producer resumes each partition from its watermark, so rows delivered beyond the watermark
+//! are duplicated.
+
+use crate::{
+    calls::{Caller, PendingRows},
+    error::ExportError,
+    partition_export::{PartitionExport, SendOutcome, untag},
+    progress::{Failure, WINDOW_ROWS},
+    retry::{self, Backoff},
+    target::{self, DeliveryReport, Producer},
+    topics::Topics,
+};
+use rdkafka::{error::KafkaError, producer::Producer as _};
+use std::time::Duration;
+use tollgate_config::export::ExportConfig;
+use tollgate_sys::{clock, stop::StopSignal};
+
+/// Poll timeout while rows are in flight.
+const BUSY_POLL: Duration = Duration::from_millis(1);
+/// Poll timeout while there is nothing to send.
+const IDLE_POLL: Duration = Duration::from_millis(10);
+/// Time allowed for delivering in-flight rows at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The worker for one at-least-once export.
+pub(crate) struct AtLeastOnce {
+    export: ExportConfig,
+    caller: Caller,
+    partition_exports: Vec<PartitionExport>,
+    backoff: Backoff,
+    topics: Topics,
+}
+
+impl AtLeastOnce {
+    pub(crate) fn new(
+        export: ExportConfig,
+        caller: Caller,
+        partition_exports: Vec<PartitionExport>,
+    ) -> AtLeastOnce {
+        AtLeastOnce {
+            export,
+            caller,
+            partition_exports,
+            backoff: Backoff::default(),
+            topics: Topics::default(),
+        }
+    }
+
+    /// Runs the export until it is stopped, then saves the positions.
+    pub(crate) fn run(mut self, stop: &StopSignal) {
+        while !stop.is_stopped() {
+            let Err(error) = self.session(stop) else { break };
+            for partition_export in &self.partition_exports {
+                partition_export.stats.record_error(&error.to_string());
+            }
+            let wait = Duration::from_millis(self.backoff.failed());
+            stop.wait_until(clock::now() + wait);
+        }
+        for partition_export in &mut self.partition_exports {
+            if let Some(position) = partition_export.progress.unsaved_position() {
+                let now_ms = now_ms();
+                if let Err(error) = partition_export.save_position(&self.caller, position, now_ms) {
+                    tracing::warn!("cannot save the export position: {error}; some rows will be sent again");
+                }
+            }
+        }
+    }
+
+    /// Creates a producer and uses it until the export stops or fails.
+    fn session(&mut self, stop: &StopSignal) -> Result<(), ExportError> {
+        let now_ms = now_ms();
+        for partition_export in &mut self.partition_exports {
+            partition_export.load_position(&self.caller)?;
+            let position = match partition_export.position {
+                Some(position) => position,
+                None => {
+                    let (first, _) = partition_export.bounds(&self.caller)?;
+                    partition_export.save_position(&self.caller, first, now_ms)?;
+                    first
+                }
+            };
+            partition_export.progress.resume(position);
+            partition_export.progress.mark_saved(position, now_ms);
+            partition_export.publish_position();
+        }
+        let config = target::gapless_config(&self.export, (2 * WINDOW_ROWS) * self.partition_exports.len());
+        let producer = target::producer(&config)?;
+        self.topics.prepare(&self.export, &self.caller, &producer, &mut self.partition_exports, None)?;
+        let outcome = self.send_loop(&producer, stop);
+        if outcome.is_ok() {
+            // Rows that are not delivered in time are sent again on the next start.
+            let _ = producer.flush(FLUSH_TIMEOUT);
+        }
+        // Dropping the producer can generate more delivery reports, so keep its context.
+        let context = producer.client().context().clone();
+        drop(producer);
+        let _ = self.process_reports(&context.take_reports());
+        for partition_export in &mut self.partition_exports {
+            partition_export.restart();
+        }
+        outcome
+    }
+
+    /// Sends rows until the export stops or fails.
+    fn send_loop(&mut self, producer: &Producer, stop: &StopSignal) -> Result<(), ExportError> {
+        let mut wait = Duration::ZERO;
+        while !stop.is_stopped() {
+            producer.poll(wait);
+            self.process_reports(&producer.context().take_reports())?;
+            if let Some((code, _)) = producer.client().fatal_error() {
+                // Prefer the delivery report of the failing row, which has a more specific error.
+                producer.poll(IDLE_POLL);
+                self.process_reports(&producer.context().take_reports())?;
+                return Err(ExportError::Kafka {
+                    operation: "sending rows",
+                    error: KafkaError::Global(code),
+                });
+            }
+            if let Some(error) = producer.context().take_error() {
+                let has_in_flight =
+                    |partition_export: &&PartitionExport| partition_export.progress.in_flight_rows() > 0;
+                self.partition_exports
+                    .iter()
+                    .filter(has_in_flight)
+                    .for_each(|partition_export| partition_export.stats.record_error(&error));
+            }
+            let now_ms = now_ms();
+            for partition_export in &mut self.partition_exports {
+                partition_export.save_position_if_due(&self.caller, now_ms)?;
+            }
+            let has_read = self.read(producer)?;
+            let is_busy = self
+                .partition_exports
+                .iter()
+                .any(|partition_export| partition_export.progress.in_flight_rows() > 0);
+            wait = match (has_read, is_busy) {
+                (true, _) => Duration::ZERO,
+                (false, true) => BUSY_POLL,
+                (false, false) => IDLE_POLL,
+            };
+        }
+        Ok(())
+    }
+
+    /// Applies delivery reports to the progress and stats. Returns an error if any row failed.
+    fn process_reports(&mut self, reports: &[DeliveryReport]) -> Result<(), ExportError> {
+        let mut failed = Ok(());
+        let mut delivered = vec![0; self.partition_exports.len()];
+        for report in reports {
+            let (index, offset) = untag(report.tag);
+            let progress = &mut self.partition_exports[index].progress;
+            match report.failure {
+                None => delivered[index] += u64::from(progress.delivered(offset)),
+                Some(code) => {
+                    progress.failed(offset, retry::classify_row_error(code));
+                    if failed.is_ok() || retry::classify_row_error(code) == Failure::Permanent {
+                        failed = Err(ExportError::Row { offset, code });
+                    }
+                }
+            }
+        }
+        for (partition_export, delivered) in self.partition_exports.iter().zip(delivered) {
+            if delivered > 0 {
+                self.backoff.succeeded();
+                partition_export.stats.record_delivered(delivered);
+                partition_export.publish_position();
+            }
+        }
+        failed
+    }
+
+    /// Reads and sends as many rows as the windows allow. Returns whether any partition sent all the rows it
+    /// read.
+    fn read(&mut self, producer: &Producer) -> Result<bool, ExportError> {
+        let wanted: Vec<usize> = match self
+            .partition_exports
+            .iter()
+            .position(|partition_export| partition_export.progress.is_isolating())
+        {
+            // The producer is shared, so all partitions must drain before a row is sent in isolation.
+            Some(_)
+                if self
+                    .partition_exports
+                    .iter()
+                    .any(|partition_export| partition_export.progress.in_flight_rows() > 0) =>
+            {
+                Vec::new()
+            }
+            Some(isolated) => vec![isolated],
+            None => (0..self.partition_exports.len()).collect(),
+        };
+        let mut reads: Vec<(usize, PendingRows)> = Vec::new();
+        for index in wanted {
+            if self.partition_exports[index].wants_rows(&self.caller) {
+                reads.push((index, self.partition_exports[index].start_reading(&self.caller)?));
+            }
+        }
+        let mut has_read = false;
+        for (index, pending) in reads {
+            let slice = pending.wait(&self.caller)?;
+            let outcome = self.partition_exports[index].send(&self.caller, producer, index, &slice)?;
+            has_read |= outcome == SendOutcome::All;
+        }
+        Ok(has_read)
+    }
+}
+
+/// Returns the monotonic time in milliseconds.
+pub(crate) fn now_ms() -> u64 {
+    clock::stopwatch_us() / 1000
+}

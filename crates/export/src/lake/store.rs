@@ -1,0 +1,137 @@
+//! The destination of a Parquet export: a directory or a bucket. Files are created atomically and never
+//! overwritten.
+
+use super::layout::FilePath;
+use anyhow::{Context, Result};
+use std::{
+    fs::{self, DirBuilder, File, OpenOptions},
+    io::{self, ErrorKind, Write},
+    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+use tollgate_backup::object_storage::{self, Bucket, NewFile, Retries};
+use tollgate_config::{StorageLocation, export::ExportConfig};
+use tollgate_sys::{clock, stop::StopSignal};
+
+/// The staging directory for incomplete files. It is outside the table directories, and the leading dot hides
+/// it from readers of the whole destination.
+const UNFINISHED: &str = ".unfinished";
+
+pub(super) enum FileStore {
+    Directory { root: PathBuf, unfinished: PathBuf },
+    Bucket(Box<dyn Bucket>),
+}
+
+impl FileStore {
+    /// Opens the destination and deletes incomplete files from earlier runs. `writer` gives each thread of an
+    /// export a separate staging directory. `stop` cancels requests to a bucket.
+    pub(super) fn open(export: &ExportConfig, writer: &str, stop: &Arc<StopSignal>) -> Result<FileStore> {
+        match export.to.as_ref().context("the export has no destination")? {
+            StorageLocation::Bucket(location) => {
+                object_storage::open(location, &export.s3, Retries::Background(Some(stop.clone())))
+                    .map(FileStore::Bucket)
+            }
+            StorageLocation::Directory(root) => {
+                let root = std::path::absolute(root)?;
+                let unfinished = root.join(UNFINISHED).join(format!("{}.{writer}", export.name));
+                let clear = || -> io::Result<()> {
+                    make_directory(&unfinished)?;
+                    fs::read_dir(&unfinished)?.try_for_each(|entry| fs::remove_file(entry?.path()))
+                };
+                clear().with_context(|| format!("cannot write to {}", root.display()))?;
+                Ok(FileStore::Directory { root, unfinished })
+            }
+        }
+    }
+
+    /// Starts writing a file.
+    pub(super) fn create(&self, file: &FilePath) -> Result<Box<dyn NewFile + '_>> {
+        match self {
+            FileStore::Bucket(bucket) => bucket.create(&file.directory, &file.name),
+            FileStore::Directory { root, unfinished } => {
+                let path = root.join(&file.directory).join(&file.name);
+                let temporary = unfinished.join(format!("{:016x}", clock::entropy()));
+                let file = OpenOptions::new().write(true).create_new(true).mode(0o640).open(&temporary);
+                let file = file.with_context(|| format!("cannot write {}", path.display()))?;
+                Ok(Box::new(StagedFile { file, temporary, path }))
+            }
+        }
+    }
+
+    /// Returns the names of the files in a directory.
+    pub(super) fn names(&self, directory: &str) -> Result<Vec<String>> {
+        match self {
+            FileStore::Bucket(bucket) => {
+                let objects = bucket.list(directory)?.into_iter();
+                Ok(objects.map(|(path, _)| path[directory.len() + 1..].to_string()).collect())
+            }
+            FileStore::Directory { root, .. } => {
+                let path = root.join(directory);
+                let names = match fs::read_dir(&path) {
+                    Err(error) if error.kind() == ErrorKind::NotFound => Ok(Vec::new()),
+                    entries => entries.and_then(|entries| {
+                        entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+                    }),
+                };
+                names.with_context(|| format!("cannot list {}", path.display()))
+            }
+        }
+    }
+}
+
+/// Creates a directory that only the owner and group can read, because rows may contain personal data.
+fn make_directory(path: &Path) -> io::Result<()> {
+    DirBuilder::new().recursive(true).mode(0o750).create(path)
+}
+
+/// A file in the staging directory.
+struct StagedFile {
+    file: File,
+    temporary: PathBuf,
+    path: PathBuf,
+}
+
+impl Write for StagedFile {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let written = self.file.write(bytes);
+        written.map_err(|error| {
+            io::Error::new(error.kind(), format!("cannot write {}: {error}", self.path.display()))
+        })
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.file.flush()
+    }
+}
+
+impl NewFile for StagedFile {
+    fn publish(self: Box<Self>) -> Result<bool> {
+        let outcome = self.file.sync_all().and_then(|()| publish(&self.temporary, &self.path));
+        outcome.with_context(|| format!("cannot write {}", self.path.display()))
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        // If this fails, the file is deleted when the store is next opened.
+        let _ = fs::remove_file(&self.temporary);
+    }
+}
+
+/// Gives a complete file its final name, and returns whether that name is new. It uses a hard link because a
+/// rename would overwrite an existing file.
+fn publish(temporary: &Path, path: &Path) -> io::Result<bool> {
+    make_directory(path.parent().expect("a file path has a parent directory"))?;
+    let is_new = match fs::hard_link(temporary, path) {
+        Ok(()) => true,
+        Err(_) if path.try_exists()? => false,
+        // Some file systems do not support hard links.
+        Err(_) => fs::rename(temporary, path).map(|()| true)?,
+    };
+    // Sync the date, table and root directories, each of which may have a new entry.
+    for directory in path.ancestors().skip(1).take(3) {
+        File::open(directory)?.sync_all()?;
+    }
+    Ok(is_new)
+}

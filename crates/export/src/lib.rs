@@ -1,0 +1,209 @@
+//! Exports committed stream rows from the leader to an external Kafka cluster. Each export's position is
+//! stored as a row alongside the stream, so that expiry retains unexported rows.
+//!
+//! In reading order:
+//! - `progress` and `retry` decide what to resend and when to give up. They perform no I/O.
+//! - `calls` and `partition_export` export one partition's rows. `dead_letters` handles rejected rows.
+//! - `target` and `topics` access the external cluster.
+//! - `at_least_once` and `exactly_once` (with `checkpoint`) implement the two delivery guarantees.
+//! - `error`: the failures that interrupt an export. [`stats`]: the status shown to operators.
+//! - `lake` exports to Parquet files instead of Kafka.
+//! - [`webhooks`] delivers events to HTTP endpoints.
+//!
+//! Exports run on dedicated threads, in addition to those of librdkafka. They do not read the write-ahead
+//! log.
+
+mod at_least_once;
+mod calls;
+mod checkpoint;
+mod dead_letters;
+mod error;
+mod exactly_once;
+mod lake;
+mod partition_export;
+mod progress;
+mod retry;
+mod source;
+pub mod stats;
+mod target;
+mod topics;
+pub mod webhooks;
+
+pub use source::SourceNode;
+
+use anyhow::{Context, Result};
+use at_least_once::AtLeastOnce;
+use calls::Caller;
+use exactly_once::ExactlyOnce;
+use lake::{StreamExport, TableExport};
+use partition_export::PartitionExport;
+use stats::PartitionExportStats;
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    thread::JoinHandle,
+    time::Instant,
+};
+use tollgate_config::{
+    StorageLocation,
+    export::{ExportConfig, ExportMode},
+    replicated::ReplicatedConfig,
+};
+use tollgate_formats::{Encoder, Options};
+use tollgate_node::{calls::schema_change::SchemaDependent, runtime::thread::join};
+use tollgate_registry::Registry;
+use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
+use tollgate_sys::stop::StopSignal;
+
+/// Rejects an export that requires a Cargo feature that this build lacks.
+pub fn check_features(export: &ExportConfig) -> Result<()> {
+    match &export.to {
+        Some(StorageLocation::Bucket(location)) => tollgate_backup::object_storage::check_features(location)
+            .with_context(|| format!("export {}", export.name)),
+        _ => target::check_features(export),
+    }
+}
+
+/// Validates the exports against the schema and librdkafka's configuration rules.
+///
+/// # Errors
+///
+/// Returns an error that names the invalid export and key.
+pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
+    for export in exports {
+        if export.is_lake() {
+            lake::check(export, catalog)?;
+            continue;
+        }
+        target::check(export)?;
+        for stream in export.streams(catalog)? {
+            encoder(export, stream.def)?;
+        }
+    }
+    Ok(())
+}
+
+fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
+    let format =
+        export.format().message_format().context("Parquet cannot be used as a Kafka message format")?;
+    let options = Options { value_format: format, key_format: format, ..Options::default() };
+    let key: &[usize] = match &def.kind {
+        TableKind::Stream { key, .. } => key,
+        _ => &[],
+    };
+    Encoder::new(def, key, &options).with_context(|| format!("export {}: streams: {}", export.name, def.name))
+}
+
+/// A schema change check that rejects changes that would break a configured export.
+pub struct ExportedStreams(pub Arc<ReplicatedConfig>);
+
+impl SchemaDependent for ExportedStreams {
+    fn check(&self, registry: &Registry) -> Result<(), String> {
+        let checked = check(&self.0.exports(), registry.catalog());
+        checked.map_err(|error| format!("this change would break a configured export: {error:#}"))?;
+        // Also check the tables that only other nodes can export. This node's configuration may lack the
+        // target of an export, but another node runs that export when it becomes the leader.
+        match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
+            Some(name) => {
+                Err(format!("{name} is exported; remove it from the configuration of all nodes first"))
+            }
+            None => Ok(()),
+        }
+    }
+
+    fn on_schema_change(&self, _registry: &Registry) {}
+}
+
+/// A handle to the running export threads.
+pub struct Exports {
+    stop: Arc<StopSignal>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+impl Exports {
+    /// Starts one thread per at-least-once export, one per stream partition of an exactly-once export, and up
+    /// to two per Parquet export.
+    pub fn start(configured: &[ExportConfig], node: &SourceNode) -> Result<Exports> {
+        let mut exports = Exports { stop: Arc::default(), threads: Vec::new() };
+        for export in configured {
+            if export.is_lake() {
+                exports.start_lake(export, node)?;
+                continue;
+            }
+            let mut partition_exports = Vec::new();
+            for stats in &node.stats.for_export(&export.name) {
+                partition_exports.push(partition_export(node, export, stats)?);
+            }
+            match export.mode() {
+                ExportMode::AtLeastOnce => {
+                    let stats = partition_exports
+                        .iter()
+                        .map(|partition_export| partition_export.stats.clone())
+                        .collect();
+                    let run = AtLeastOnce::new(export.clone(), Caller::new(node.clone())?, partition_exports);
+                    exports.spawn(stats, move |stop| run.run(stop))?;
+                }
+                ExportMode::ExactlyOnce => {
+                    for partition_export in partition_exports {
+                        let stats = vec![partition_export.stats.clone()];
+                        let run =
+                            ExactlyOnce::new(export.clone(), Caller::new(node.clone())?, partition_export);
+                        exports.spawn(stats, move |stop| run.run(stop))?;
+                    }
+                }
+            }
+        }
+        Ok(exports)
+    }
+
+    /// Starts separate threads for streams and tables, so that a large table export does not delay stream
+    /// rows.
+    fn start_lake(&mut self, export: &ExportConfig, node: &SourceNode) -> Result<()> {
+        let (tables, streams): (Vec<_>, Vec<_>) =
+            node.stats.for_export(&export.name).into_iter().partition(|stats| stats.mode.is_none());
+        if !streams.is_empty() {
+            let run = StreamExport::new(export.clone(), Caller::new(node.clone())?, &streams);
+            self.spawn(streams, move |stop| run.run(stop))?;
+        }
+        if !tables.is_empty() {
+            let run = TableExport { export: export.clone(), caller: Caller::new(node.clone())?, tables };
+            self.spawn(run.tables.clone(), move |stop| run.run(stop))?;
+        }
+        Ok(())
+    }
+
+    /// Spawns an export thread. A panic marks the export as stopped and does not affect the rest of the node.
+    fn spawn(
+        &mut self,
+        stats: Vec<Arc<PartitionExportStats>>,
+        work: impl FnOnce(&Arc<StopSignal>) + Send + 'static,
+    ) -> Result<()> {
+        let stop = self.stop.clone();
+        let guarded = move || {
+            if catch_unwind(AssertUnwindSafe(|| work(&stop))).is_err() {
+                stats
+                    .iter()
+                    .for_each(|stats| stats.mark_stopped("the export thread panicked; see the server log"));
+            }
+        };
+        let thread = std::thread::Builder::new().name("export".to_string());
+        let thread = thread.spawn(guarded).context("cannot start an export thread")?;
+        self.threads.push(thread);
+        Ok(())
+    }
+
+    /// Stops all exports and waits until `deadline` for them to save their positions.
+    pub fn stop(self, deadline: Instant) {
+        self.stop.stop();
+        self.threads.into_iter().for_each(|thread| join(thread, deadline));
+    }
+}
+
+fn partition_export(
+    node: &SourceNode,
+    export: &ExportConfig,
+    stats: &Arc<PartitionExportStats>,
+) -> Result<PartitionExport> {
+    let encoder = encoder(export, node.router.registry().catalog().table(stats.stream))?;
+    Ok(PartitionExport::new(stats.clone(), encoder, node.cluster_start_ms))
+}

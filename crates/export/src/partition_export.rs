@@ -1,0 +1,341 @@
+//! The Kafka export of one stream partition, shared by both delivery guarantees. It reads and encodes rows,
+//! passes them to a producer, saves the export position, and records rejected rows as dead letters.
+
+use crate::{
+    calls::{CallError, Caller, Pending, PendingRows},
+    dead_letters::{self, DeadLetter},
+    error::ExportError,
+    progress::Progress,
+    retry,
+    stats::PartitionExportStats,
+    target::Producer,
+};
+use rdkafka::{
+    error::{KafkaError, RDKafkaErrorCode as Code},
+    message::{Header, OwnedHeaders},
+    producer::BaseRecord,
+};
+use std::sync::{Arc, atomic::Ordering::Relaxed};
+use tollgate_formats::Encoder;
+use tollgate_node::calls::stream_read::SliceRange;
+use tollgate_procedures::builtin::exports::{ExportCommit, ExportList, ExportPosition};
+use tollgate_schema::row::RowRef;
+use tollgate_storage::StreamSlice;
+
+/// Maximum size of one stream read.
+const READ_BYTES: usize = 1 << 20;
+/// Approximate per-message overhead of headers and framing.
+const ROW_OVERHEAD_BYTES: usize = 200;
+/// Number of low bits in a delivery tag that hold the offset.
+const OFFSET_BITS: u32 = 48;
+
+/// The position, encoder and buffers for exporting one stream partition.
+pub(crate) struct PartitionExport {
+    pub(crate) stats: Arc<PartitionExportStats>,
+    pub(crate) progress: Progress,
+    /// The stored position as of the last load or synchronous save, or `None` if none was ever stored.
+    pub(crate) position: Option<u64>,
+    /// The partition of the target topic that receives the rows.
+    pub(crate) target_partition: i32,
+    encoder: Encoder,
+    /// Whether the encoder has its schema IDs or does not need any.
+    is_registered: bool,
+    headers: CommonHeaders,
+    /// Whether the last read reached the end of the stream.
+    is_at_end: bool,
+    pending_save: Option<(u64, Pending<()>)>,
+    value: Vec<u8>,
+    key: Vec<u8>,
+}
+
+/// The header values shared by all messages of a partition.
+#[derive(Clone, Debug)]
+struct CommonHeaders {
+    cluster: String,
+    stream: String,
+    partition: String,
+}
+
+/// The result of an attempt to send rows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SendOutcome {
+    /// All rows were sent.
+    All,
+    /// Sending stopped early and must wait for in-flight rows.
+    Partial,
+}
+
+impl PartitionExport {
+    pub(crate) fn new(
+        stats: Arc<PartitionExportStats>,
+        encoder: Encoder,
+        cluster_start_ms: i64,
+    ) -> PartitionExport {
+        let headers = CommonHeaders {
+            cluster: format!("{cluster_start_ms:016x}"),
+            stream: stats.stream_name.clone(),
+            partition: stats.partition.to_string(),
+        };
+        let is_registered = !encoder.has_schemas();
+        PartitionExport {
+            stats,
+            progress: Progress::new(0),
+            position: None,
+            target_partition: 0,
+            encoder,
+            is_registered,
+            headers,
+            is_at_end: false,
+            pending_save: None,
+            value: Vec::new(),
+            key: Vec::new(),
+        }
+    }
+
+    /// Loads the stored export position from the partition.
+    pub(crate) fn load_position(&mut self, caller: &Caller) -> Result<(), CallError> {
+        self.pending_save = None;
+        let saved = caller.call(self.stats.partition, &ExportList {})?;
+        let is_mine = |saved: &&ExportPosition| {
+            saved.export == self.stats.export && saved.stream == self.stats.stream_name
+        };
+        self.position = saved.iter().find(is_mine).map(|saved| saved.next_offset as u64);
+        self.is_at_end = false;
+        Ok(())
+    }
+
+    /// Registers the encoder's Avro schemas, whose IDs are embedded in each message.
+    pub(crate) fn register_schemas(&mut self, caller: &Caller) -> Result<(), ExportError> {
+        if self.is_registered {
+            return Ok(());
+        }
+        let registered = caller.node.schemas.register_encoder(&self.stats.topic, &self.encoder);
+        let registered = caller.block_on(registered);
+        self.encoder = registered.map_err(|error| ExportError::Schemas(error.to_string()))?;
+        self.is_registered = true;
+        Ok(())
+    }
+
+    /// Discards the in-flight state after a producer was dropped or a transaction was aborted.
+    pub(crate) fn restart(&mut self) {
+        self.progress.restart();
+        self.is_at_end = false;
+    }
+
+    /// Returns the stream's first and next offsets.
+    pub(crate) fn bounds(&mut self, caller: &Caller) -> Result<(u64, u64), CallError> {
+        let slice = self.read(caller, 0)?.wait(caller)?;
+        Ok(self.record_bounds(&slice))
+    }
+
+    /// Saves a position and waits until it is durable.
+    pub(crate) fn save_position(
+        &mut self,
+        caller: &Caller,
+        position: u64,
+        now_ms: u64,
+    ) -> Result<(), CallError> {
+        self.start_save(caller, position)?.wait(caller)?;
+        self.position = Some(position);
+        self.progress.mark_saved(position, now_ms);
+        Ok(())
+    }
+
+    /// Polls the pending save, and starts a new one if it is due. Does not wait for it to complete.
+    pub(crate) fn save_position_if_due(&mut self, caller: &Caller, now_ms: u64) -> Result<(), CallError> {
+        if let Some((position, pending)) = self.pending_save.take() {
+            match pending.poll() {
+                Ok(saved) => saved?,
+                Err(pending) => {
+                    self.pending_save = Some((position, pending));
+                    return Ok(());
+                }
+            }
+            self.progress.mark_saved(position, now_ms);
+        }
+        if let Some(position) = self.progress.position_due(now_ms) {
+            self.pending_save = Some((position, self.start_save(caller, position)?));
+        }
+        Ok(())
+    }
+
+    fn start_save(&self, caller: &Caller, position: u64) -> Result<Pending<()>, CallError> {
+        let PartitionExportStats { export, stream_name, partition, .. } = &*self.stats;
+        let (export, stream) = (export.clone(), stream_name.clone());
+        caller.start(*partition, &ExportCommit { export, stream, next_offset: position as i64 })
+    }
+
+    /// Returns whether the send window has capacity and there may be unread rows.
+    pub(crate) fn wants_rows(&self, caller: &Caller) -> bool {
+        self.progress.has_capacity()
+            && (!self.is_at_end
+                || caller.node.high_watermarks.end(self.stats.stream, self.stats.partition)
+                    > self.progress.next())
+    }
+
+    /// Starts reading the next rows.
+    pub(crate) fn start_reading(&self, caller: &Caller) -> Result<PendingRows, CallError> {
+        self.read(caller, if self.progress.is_isolating() { 0 } else { READ_BYTES })
+    }
+
+    fn read(&self, caller: &Caller, bytes: usize) -> Result<PendingRows, CallError> {
+        let PartitionExportStats { stream, partition, .. } = *self.stats;
+        caller.rows(SliceRange { stream, partition, from: self.progress.next(), bytes })
+    }
+
+    fn record_bounds(&mut self, slice: &StreamSlice) -> (u64, u64) {
+        let (first, next) = slice.bounds();
+        self.stats.first.store(first, Relaxed);
+        self.stats.end.store(next, Relaxed);
+        (first, next)
+    }
+
+    /// Sends as many rows of `slice` as the window allows. `index` identifies this partition export in
+    /// delivery reports.
+    pub(crate) fn send(
+        &mut self,
+        caller: &Caller,
+        producer: &Producer,
+        index: usize,
+        slice: &StreamSlice,
+    ) -> Result<SendOutcome, ExportError> {
+        let (first, end) = self.record_bounds(slice);
+        match self.progress.skip_trimmed(first) {
+            Some(0) => {}
+            Some(lost) => self.stats.record_lost(lost, first),
+            None => return Ok(SendOutcome::Partial),
+        }
+        for (_, time_us, row) in slice.rows() {
+            if !self.progress.has_capacity() {
+                return Ok(SendOutcome::Partial);
+            }
+            let (value, key) = (std::mem::take(&mut self.value), std::mem::take(&mut self.key));
+            let mut message = Message { time_us, value, key, has_key: false };
+            message.write(&self.encoder, row);
+            let outcome = self.send_one(caller, producer, index, &message);
+            (self.value, self.key) = (message.value, message.key);
+            if outcome? == SendOutcome::Partial {
+                return Ok(SendOutcome::Partial);
+            }
+        }
+        self.is_at_end = self.progress.next() >= end;
+        Ok(SendOutcome::All)
+    }
+
+    fn send_one(
+        &mut self,
+        caller: &Caller,
+        producer: &Producer,
+        index: usize,
+        message: &Message,
+    ) -> Result<SendOutcome, ExportError> {
+        let offset = self.progress.next();
+        if self.progress.is_poison() {
+            self.dead_letter(caller, message, "the target rejected the row")?;
+            return Ok(SendOutcome::All);
+        }
+        let record = BaseRecord::with_opaque_to(&self.stats.topic, tag(index, offset))
+            .partition(self.target_partition)
+            .payload(message.value.as_slice())
+            .timestamp(message.time_us.div_euclid(1000))
+            .headers(self.headers.with_offset(offset));
+        let record = if message.has_key { record.key(message.key.as_slice()) } else { record };
+        match producer.send(record) {
+            Ok(()) => {
+                self.progress.sent(message.value.len() + message.key.len() + ROW_OVERHEAD_BYTES);
+                Ok(SendOutcome::All)
+            }
+            Err((KafkaError::MessageProduction(Code::QueueFull), _)) => Ok(SendOutcome::Partial),
+            Err((error, _)) if retry::is_too_large(&error) => {
+                self.dead_letter(caller, message, &error.to_string())?;
+                Ok(SendOutcome::All)
+            }
+            Err((error, _)) => Err(ExportError::Kafka { operation: "sending a row", error }),
+        }
+    }
+
+    /// Records the next row as a dead letter instead of sending it.
+    fn dead_letter(&mut self, caller: &Caller, message: &Message, reason: &str) -> Result<(), CallError> {
+        let PartitionExportStats { stream_name, partition, export, .. } = &*self.stats;
+        let offset = self.progress.next();
+        let letter = DeadLetter {
+            stream: stream_name,
+            partition: *partition,
+            offset,
+            export,
+            reason,
+            time_us: message.time_us,
+            key: message.has_key.then_some(&message.key[..]),
+            value: &message.value,
+        };
+        dead_letters::append(caller, &letter)?;
+        tracing::warn!(
+            export,
+            stream = stream_name,
+            partition,
+            offset,
+            "row recorded as a dead letter: {reason}"
+        );
+        self.stats.dead_letters.fetch_add(1, Relaxed);
+        self.progress.dead_lettered();
+        self.publish_position();
+        Ok(())
+    }
+
+    /// Publishes the acknowledged offset to the stats.
+    pub(crate) fn publish_position(&self) {
+        self.stats.acknowledged.store(self.progress.acknowledged(), Relaxed);
+    }
+}
+
+/// An encoded row.
+struct Message {
+    time_us: i64,
+    value: Vec<u8>,
+    key: Vec<u8>,
+    has_key: bool,
+}
+
+impl Message {
+    fn write(&mut self, encoder: &Encoder, row: RowRef<'_>) {
+        self.value.clear();
+        self.key.clear();
+        encoder.value(row, &mut self.value);
+        self.has_key = encoder.key(row, &mut self.key);
+    }
+}
+
+impl CommonHeaders {
+    /// Returns the headers for one row. The offset is encoded as a big-endian integer.
+    fn with_offset(&self, offset: u64) -> OwnedHeaders {
+        OwnedHeaders::new_with_capacity(4)
+            .insert(Header { key: "tollgate-cluster", value: Some(&self.cluster) })
+            .insert(Header { key: "tollgate-stream", value: Some(&self.stream) })
+            .insert(Header { key: "tollgate-partition", value: Some(&self.partition) })
+            .insert(Header { key: "tollgate-offset", value: Some(&offset.to_be_bytes()[..]) })
+    }
+}
+
+/// Packs a partition export's index and a row offset into a delivery tag. The offset bits last for 178 years
+/// at 50,000 rows per second.
+fn tag(index: usize, offset: u64) -> usize {
+    assert!(index < 1 << 16 && offset < 1 << OFFSET_BITS, "delivery tag overflow");
+    index << OFFSET_BITS | offset as usize
+}
+
+/// Unpacks a delivery tag into the partition export's index and the row offset.
+pub(crate) fn untag(tag: usize) -> (usize, u64) {
+    (tag >> OFFSET_BITS, tag as u64 & ((1 << OFFSET_BITS) - 1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delivery_tags_round_trip() {
+        for (index, offset) in [(0, 0), (1, 7), (65_535, (1 << 48) - 1)] {
+            assert_eq!(untag(tag(index, offset)), (index, offset));
+        }
+    }
+}

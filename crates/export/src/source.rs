@@ -1,0 +1,21 @@
+//! The parts of a node that exports read from.
+
+use crate::stats::ExportStats;
+use std::sync::Arc;
+use tollgate_engine::high_watermarks::HighWatermarks;
+use tollgate_node::{calls::router::CallRouter, runtime::executors::Executors};
+use tollgate_services::schema_registry::Schemas;
+
+/// Handles to the node whose rows are exported.
+#[derive(Clone)]
+pub struct SourceNode {
+    /// Milliseconds since the Unix epoch. Distinguishes this cluster's rows from those of other clusters.
+    pub cluster_start_ms: i64,
+    /// Whether another node may have been exporting until recently.
+    pub is_in_cluster: bool,
+    pub router: Arc<CallRouter>,
+    pub executors: Executors,
+    pub high_watermarks: Arc<HighWatermarks>,
+    pub schemas: Arc<Schemas>,
+    pub stats: Arc<ExportStats>,
+}

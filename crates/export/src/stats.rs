@@ -1,0 +1,205 @@
+//! Export status for operators: the progress and errors of each stream partition. Export threads write it,
+//! and any thread can read it.
+
+use parking_lot::Mutex;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+use tollgate_config::export::{ExportConfig, ExportMode};
+use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
+use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_services::status::exports::{ExportState, ExportStatusSource, LakeFiles, PartitionExportStatus};
+use tollgate_sys::clock;
+
+/// The statistics of all exports that have started on this node.
+#[derive(Debug, Default)]
+pub struct ExportStats(Mutex<Vec<Arc<PartitionExportStats>>>);
+
+/// The export statistics of one stream partition. A full table export is reported as partition 0.
+#[derive(Debug)]
+pub(crate) struct PartitionExportStats {
+    pub export: String,
+    /// `None` for a table export.
+    pub mode: Option<ExportMode>,
+    pub stream: TableId,
+    pub stream_name: String,
+    pub topic: String,
+    pub partition: PartitionId,
+    pub(crate) first: AtomicU64,
+    pub(crate) end: AtomicU64,
+    pub(crate) acknowledged: AtomicU64,
+    rows: AtomicU64,
+    errors: AtomicU64,
+    pub(crate) dead_letters: AtomicU64,
+    lost_rows: AtomicU64,
+    health: Mutex<Health>,
+}
+
+#[derive(Debug)]
+struct Health {
+    state: ExportState,
+    last_error: Option<String>,
+    /// Whether a warning has been logged since the last successful delivery.
+    has_warned: bool,
+    files: Option<LakeFiles>,
+}
+
+impl ExportStats {
+    /// Creates the stats for `exports`, which must already have been validated against `catalog`.
+    pub fn register(&self, exports: &[ExportConfig], catalog: &Catalog, partitions: PartitionId) {
+        let mut partition_exports = Vec::new();
+        for export in exports {
+            let streams = export.streams(catalog).unwrap_or_default().into_iter();
+            let streams = streams.map(|stream| (stream.id, Some(export.mode()), partitions));
+            let tables = export.tables(catalog).unwrap_or_default().into_iter().map(|id| (id, None, 1));
+            for (id, mode, partitions) in streams.chain(tables) {
+                for partition in 0..partitions {
+                    partition_exports.push(Arc::new(PartitionExportStats {
+                        export: export.name.clone(),
+                        mode,
+                        stream: id,
+                        stream_name: catalog.table(id).name.clone(),
+                        topic: export.topic_of(catalog.table(id)),
+                        partition,
+                        first: AtomicU64::new(0),
+                        end: AtomicU64::new(0),
+                        acknowledged: AtomicU64::new(0),
+                        rows: AtomicU64::new(0),
+                        errors: AtomicU64::new(0),
+                        dead_letters: AtomicU64::new(0),
+                        lost_rows: AtomicU64::new(0),
+                        health: Mutex::new(Health {
+                            state: ExportState::Starting,
+                            last_error: None,
+                            has_warned: false,
+                            files: export.is_lake().then(LakeFiles::default),
+                        }),
+                    }));
+                }
+            }
+        }
+        // When a node becomes the leader again, exports that are still configured keep their counters.
+        let mut all = self.0.lock();
+        let reuse_existing =
+            |new: Arc<PartitionExportStats>| all.iter().find(|it| it.is_same(&new)).cloned().unwrap_or(new);
+        *all = partition_exports.into_iter().map(reuse_existing).collect();
+    }
+
+    /// Returns the stats of all partitions of one export.
+    pub(crate) fn for_export(&self, export: &str) -> Vec<Arc<PartitionExportStats>> {
+        self.0.lock().iter().filter(|partition_export| partition_export.export == export).cloned().collect()
+    }
+}
+
+impl ExportStatusSource for ExportStats {
+    fn status(&self, ends: &HighWatermarks) -> Vec<PartitionExportStatus> {
+        self.0.lock().iter().map(|partition_export| partition_export.status(ends)).collect()
+    }
+}
+
+impl PartitionExportStats {
+    fn is_same(&self, other: &PartitionExportStats) -> bool {
+        (self.partition, self.stream, self.mode) == (other.partition, other.stream, other.mode)
+            && (&self.export, &self.topic) == (&other.export, &other.topic)
+    }
+
+    fn status(&self, ends: &HighWatermarks) -> PartitionExportStatus {
+        let acknowledged = self.acknowledged.load(Relaxed);
+        let first_offset = self.first.load(Relaxed);
+        let committed = self.mode.map_or(0, |_| ends.end(self.stream, self.partition));
+        let next_offset = self.end.load(Relaxed).max(committed).max(acknowledged);
+        let (state, last_error, lake) = {
+            let health = self.health.lock();
+            (health.state, health.last_error.clone(), health.files.clone())
+        };
+        // The lag is unknown until the position has been loaded.
+        let lag_rows = if state == ExportState::Starting { 0 } else { next_offset - acknowledged };
+        PartitionExportStatus {
+            export: self.export.clone(),
+            mode: self.mode.map_or("pictures", ExportMode::name),
+            stream: self.stream_name.clone(),
+            partition: self.partition,
+            topic: self.topic.clone(),
+            state,
+            first_offset,
+            next_offset,
+            acknowledged,
+            lag_rows,
+            rows: self.rows.load(Relaxed),
+            errors: self.errors.load(Relaxed),
+            dead_letters: self.dead_letters.load(Relaxed),
+            lost_rows: self.lost_rows.load(Relaxed),
+            last_error,
+            lake,
+        }
+    }
+
+    /// Marks the export as running, unless it has stopped permanently.
+    pub(crate) fn mark_running(&self) {
+        let mut health = self.health.lock();
+        if health.state != ExportState::Stopped {
+            health.state = ExportState::Running;
+        }
+    }
+
+    /// Records the delivery of `rows` rows.
+    pub(crate) fn record_delivered(&self, rows: u64) {
+        self.rows.fetch_add(rows, Relaxed);
+        self.mark_running();
+        if std::mem::take(&mut self.health.lock().has_warned) {
+            let PartitionExportStats { export, stream_name, partition, .. } = self;
+            tracing::info!(export, stream = stream_name, partition, "export resumed");
+        }
+    }
+
+    /// Records a written Parquet file and its row count.
+    pub(crate) fn record_file(&self, path: &str, rows: u64) {
+        if let Some(lake) = &mut self.health.lock().files {
+            let (last_file, last_file_us) = (Some(path.to_string()), Some(clock::wall_us()));
+            *lake = LakeFiles { files: lake.files + 1, last_file, last_file_us };
+        }
+        self.record_delivered(rows);
+    }
+
+    /// Records an error that will be retried. Only the first error since the last delivery is logged as a
+    /// warning.
+    pub(crate) fn record_error(&self, error: &str) {
+        self.errors.fetch_add(1, Relaxed);
+        let mut health = self.health.lock();
+        let PartitionExportStats { export, stream_name, partition, .. } = self;
+        if !std::mem::replace(&mut health.has_warned, true) {
+            tracing::warn!(export, stream = stream_name, partition, "export failed and will retry: {error}");
+        } else {
+            tracing::debug!(export, stream = stream_name, partition, "export is still failing: {error}");
+        }
+        health.last_error = Some(error.to_string());
+        if health.state != ExportState::Stopped {
+            health.state = ExportState::Waiting;
+        }
+    }
+
+    /// Records a fatal error.
+    pub(crate) fn mark_stopped(&self, error: &str) {
+        self.errors.fetch_add(1, Relaxed);
+        let PartitionExportStats { export, stream_name, partition, .. } = self;
+        tracing::error!(export, stream = stream_name, partition, "export stopped: {error}");
+        let mut health = self.health.lock();
+        health.state = ExportState::Stopped;
+        health.last_error = Some(error.to_string());
+    }
+
+    /// Records rows before offset `next` that were trimmed without being exported.
+    pub(crate) fn record_lost(&self, rows: u64, next: u64) {
+        if self.lost_rows.fetch_add(rows, Relaxed) == 0 {
+            let PartitionExportStats { export, stream_name, partition, .. } = self;
+            tracing::error!(
+                export,
+                stream = stream_name,
+                partition,
+                "{rows} rows before offset {next} were trimmed before they were exported, because the \
+                 backlog exceeded backlog_rows_max; further losses are counted but not logged"
+            );
+        }
+    }
+}
