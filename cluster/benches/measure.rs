@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tollgate_cluster::disk::RealDisk;
-use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig};
-use tollgate_cluster::replica::{GroupConfig, Outbox, Replica};
+use tollgate_cluster::{
+    log::{self, GroupAppend, LogBatch, LogConfig},
+    replica::{GroupConfig, Outbox, Replica},
+};
+use tollgate_disk::RealDisk;
 
 #[allow(clippy::disallowed_methods, reason = "the benchmark needs a real clock")]
 fn now() -> Instant {

@@ -1,17 +1,17 @@
 //! A replicated, durable log of opaque entries.
 //!
-//! - [`disk`]: the file system interface, with a fault-injecting implementation for tests.
 //! - [`log`]: the write-ahead log (WAL).
 //! - [`snapshot`]: the snapshot file format.
 //! - [`replica`]: the driver of one Raft group.
 //! - [`consensus`]: leadership, membership and log retention, built on `replica`.
+//! - [`faulty_disk`]: a simulated disk that injects faults, for tests.
 //!
-//! The crate reads no clock, and its only thread frees removed files. The caller provides time, randomness
-//! and the network.
+//! The crate reads no clock and starts no threads. The caller provides time, randomness, the disk and the
+//! network.
 
 pub mod consensus;
 mod database_id;
-pub mod disk;
+pub mod faulty_disk;
 pub mod log;
 pub mod planted_bug;
 mod random;

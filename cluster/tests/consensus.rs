@@ -6,12 +6,14 @@ mod progress;
 use std::path::Path;
 use std::sync::Arc;
 
-use tollgate_cluster::consensus::{
-    Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP, Ineligibility, InvalidReplica,
-    MemberConfig, MembershipError, Now, ReplicatedLog, Role, TICK_MS,
+use tollgate_cluster::{
+    consensus::{
+        Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP, Ineligibility, InvalidReplica,
+        MemberConfig, MembershipError, Now, ReplicatedLog, Role, TICK_MS,
+    },
+    faulty_disk::FaultyDisk,
+    log::{self, LogBatch, LogConfig},
 };
-use tollgate_cluster::disk::FaultyDisk;
-use tollgate_cluster::log::{self, LogBatch, LogConfig};
 
 const SECOND: u64 = 1_000 / TICK_MS;
 

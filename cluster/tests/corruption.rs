@@ -3,12 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tollgate_cluster::DatabaseId;
-use tollgate_cluster::consensus::{Actions, Consensus, Frame, GROUP, MemberConfig, ReplicatedLog, TICK_MS};
-use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
-use tollgate_cluster::log::{
-    self, LogBatch, LogConfig, LogError, LogWriter, Membership, RecoveredGroup, Repair, SnapshotMeta,
+use tollgate_cluster::{
+    DatabaseId,
+    consensus::{Actions, Consensus, Frame, GROUP, MemberConfig, ReplicatedLog, TICK_MS},
+    faulty_disk::{CrashRetention, FaultyDisk},
+    log::{self, LogBatch, LogConfig, LogError, LogWriter, Membership, RecoveredGroup, Repair, SnapshotMeta},
 };
+use tollgate_disk::Disk;
 
 const SECOND: u64 = 1_000 / TICK_MS;
 const PAYMENT: &str = "an acknowledged payment";

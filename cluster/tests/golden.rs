@@ -8,11 +8,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::DatabaseId;
-use tollgate_cluster::disk::{Disk, FaultyDisk};
-use tollgate_cluster::log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta};
-use tollgate_cluster::replica::{GroupConfig, MemberChange, Outbox, Replica};
-use tollgate_cluster::snapshot::{self, DataFile, SnapshotHeader, SnapshotWriter};
+use tollgate_cluster::{
+    DatabaseId,
+    faulty_disk::FaultyDisk,
+    log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership, SnapshotMeta},
+    replica::{GroupConfig, MemberChange, Outbox, Replica},
+    snapshot::{self, SnapshotHeader, SnapshotWriter},
+};
+use tollgate_disk::{DataFile, Disk};
 
 fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);

@@ -4,9 +4,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::disk::FaultyDisk;
-use tollgate_cluster::log::{
-    self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogFiles, LogStart, LogWriter, Membership,
+use tollgate_cluster::{
+    faulty_disk::FaultyDisk,
+    log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogFiles, LogStart, LogWriter, Membership},
 };
 
 const GROUP: u32 = 3;

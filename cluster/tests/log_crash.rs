@@ -8,10 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
-use tollgate_cluster::log::{
-    self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, NewSpare, OpenedLog,
+use tollgate_cluster::{
+    faulty_disk::{CrashRetention, FaultyDisk},
+    log::{
+        self, Durability, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, NewSpare,
+        OpenedLog,
+    },
 };
+use tollgate_disk::Disk;
 
 const DIRECTORY: &str = "log";
 

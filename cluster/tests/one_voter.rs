@@ -4,9 +4,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::disk::RealDisk;
-use tollgate_cluster::log::{self, LogBatch, LogConfig, LogWriter};
-use tollgate_cluster::replica::{EntryKind, GroupConfig, Outbox, Replica, RoleChange};
+use tollgate_cluster::{
+    log::{self, LogBatch, LogConfig, LogWriter},
+    replica::{EntryKind, GroupConfig, Outbox, Replica, RoleChange},
+};
+use tollgate_disk::RealDisk;
 
 /// A replica and its log writer, driven from one thread.
 struct Node {

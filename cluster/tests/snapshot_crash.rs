@@ -7,12 +7,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::DatabaseId;
-use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
-use tollgate_cluster::log::{Membership, SnapshotMeta};
-use tollgate_cluster::snapshot::{
-    self, RetainedSnapshots, Section, Snapshot, SnapshotError, SnapshotHeader, SnapshotWriter, open_latest,
+use tollgate_cluster::{
+    DatabaseId,
+    faulty_disk::{CrashRetention, FaultyDisk},
+    log::{Membership, SnapshotMeta},
+    snapshot::{
+        self, RetainedSnapshots, Section, Snapshot, SnapshotError, SnapshotHeader, SnapshotWriter,
+        open_latest,
+    },
 };
+use tollgate_disk::Disk;
 
 const DIRECTORY: &str = "snap";
 const GROUP: u32 = 5;

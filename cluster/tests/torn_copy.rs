@@ -5,10 +5,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use tollgate_cluster::disk::{CrashRetention, Disk, FaultyDisk};
-use tollgate_cluster::log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta};
-use tollgate_cluster::replica::{GroupConfig, Outbox, Replica, StartError};
-use tollgate_cluster::snapshot::{self, RetainedSnapshots, SnapshotWriter};
+use tollgate_cluster::{
+    faulty_disk::{CrashRetention, FaultyDisk},
+    log::{self, Durability, LogBatch, LogConfig, LogError, LogWriter, SnapshotMeta},
+    replica::{GroupConfig, Outbox, Replica, StartError},
+    snapshot::{self, RetainedSnapshots, SnapshotWriter},
+};
+use tollgate_disk::Disk;
 
 const GROUP: u32 = 3;
 const LOG: &str = "data/log";

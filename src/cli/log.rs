@@ -13,10 +13,10 @@ use std::{
 use tollgate_cluster::{
     DatabaseId,
     consensus::GROUP,
-    disk::{Disk, RealDisk},
     log::{self, LogReport, RecordSummary, RecoveredGroup, ValidLog},
     snapshot,
 };
+use tollgate_disk::{Disk, RealDisk, data_file_name};
 use tollgate_node::runtime::{
     directory, disk_tier, log_repair,
     recover::{self, Blocks},
@@ -135,11 +135,7 @@ fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapsho
         print_line(&format!("{invalid}; recovery will use an older snapshot and replay more of the log"))?;
     }
     for &file in newest.snapshot.iter().flat_map(|snapshot| &snapshot.head.files) {
-        disk_tier::verify_file(
-            &RealDisk,
-            &snapshots.join(snapshot::data_file_name(partition, file.id)),
-            file,
-        )?;
+        disk_tier::verify_file(&RealDisk, &snapshots.join(data_file_name(partition, file.id)), file)?;
     }
     recover::check(log, blocks, newest.snapshot.as_ref().map(|snapshot| &snapshot.head))
 }

@@ -4,7 +4,8 @@
 use super::member::SNAPSHOTS;
 use rand::{Rng as _, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, io, sync::Arc};
-use tollgate_cluster::{disk::FaultyDisk, snapshot::DataFile};
+use tollgate_cluster::faulty_disk::FaultyDisk;
+use tollgate_disk::DataFile;
 use tollgate_engine::{call::PartitionId, engine::Engine};
 use tollgate_lsm::{DataFiles, Fill, Tree};
 use tollgate_node::runtime::disk_tier::DiskTier;

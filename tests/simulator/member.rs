@@ -14,9 +14,10 @@ use std::{
 };
 use tollgate_cluster::{
     consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},
-    disk::{CrashRetention, Disk, FaultyDisk},
+    faulty_disk::{CrashRetention, FaultyDisk},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
 };
+use tollgate_disk::Disk;
 use tollgate_engine::{
     call::{Arrival, Batch, PartitionId, ReplySink, Target},
     engine::{Engine, Freshness},

@@ -12,9 +12,10 @@ use std::{
     sync::Arc,
 };
 use tollgate_cluster::{
-    disk::{CrashRetention, Disk, FaultyDisk},
+    faulty_disk::{CrashRetention, FaultyDisk},
     snapshot::{self, SnapshotWriter},
 };
+use tollgate_disk::Disk;
 use tollgate_engine::call::{PartitionId, Target};
 use tollgate_schema::ring::Ring;
 

@@ -20,7 +20,7 @@ use std::{
 };
 use tollgate_cluster::{
     consensus::{FOUNDER, Frame, LogEvent, SnapshotOffer, TICK_MS},
-    disk::CrashRetention as KeepOnDisk,
+    faulty_disk::CrashRetention as KeepOnDisk,
     replica::CommittedEntry,
 };
 use tollgate_engine::{call::Target, engine::Visit, expiry::Retention};

@@ -6,11 +6,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use tollgate_disk::DiskFile;
 
 use super::batch::GroupAppend;
 use super::format::{self, FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
-use crate::disk::DiskFile;
 
 /// An open segment file. Its first `bytes` bytes do not change while the [`LogFiles`] value exists, even if
 /// the file is removed.

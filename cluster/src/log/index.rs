@@ -10,9 +10,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use raft::eraftpb::Entry;
 use rustc_hash::FxHashMap;
+use tollgate_disk::DiskFile;
 
 use super::format::{self, RECORD_HEADER_BYTES};
-use crate::disk::DiskFile;
 
 /// The location of a record on disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

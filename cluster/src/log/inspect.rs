@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use raft::eraftpb::EntryType;
+use tollgate_disk::Disk;
 
 use super::batch::GroupAppend;
 use super::error::LogError;
@@ -10,7 +11,6 @@ use super::format::{self, RawRecord};
 use super::recover::{LogReplay, RecoveredGroup};
 use super::scan::{self, SegmentFile};
 use super::segment::segment_name;
-use crate::disk::Disk;
 
 /// A summary of a segment file.
 #[derive(Debug, Clone, PartialEq, Eq)]

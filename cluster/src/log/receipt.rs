@@ -7,11 +7,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tollgate_disk::{Disk, DiskFile};
+
 use super::batch::{GroupAppend, Position};
 use super::error::LogError;
 use super::format::{read_u32, read_u64};
 use super::recover::GroupReplay;
-use crate::disk::{Disk, DiskFile};
 
 const FILE: &str = "receipt";
 /// Six numbers and their checksum. They fit in one sector, so a write is atomic.

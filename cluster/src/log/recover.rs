@@ -14,7 +14,6 @@ use super::{
     segment::{SparePool, parse_spare_name, segment_name},
     writer::{LogConfig, LogWriter},
 };
-use crate::disk::Disk;
 use bytes::Bytes;
 use raft::eraftpb::{Entry, EntryType, HardState};
 use std::{
@@ -22,6 +21,7 @@ use std::{
     path::Path,
     sync::Arc,
 };
+use tollgate_disk::Disk;
 
 /// The recovered log of one Raft group.
 #[derive(Clone)]

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raft::eraftpb::HardState;
+use tollgate_disk::Disk;
 
 use super::batch::{GroupAppend, LogStart};
 use super::error::LogError;
@@ -16,7 +17,6 @@ use super::scan::next_valid_record;
 use super::segment::{parse_segment_name, segment_name};
 use super::view::SnapshotMeta;
 use crate::DatabaseId;
-use crate::disk::Disk;
 
 /// The retained part of a segment.
 struct Segment {

@@ -5,11 +5,11 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use tollgate_disk::Disk;
 
 use super::error::LogError;
 use super::format::{self, FORMAT_VERSION, RECORD_ALIGN, RawRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
-use crate::disk::Disk;
 
 /// A segment file and its header.
 pub(super) struct SegmentFile {

@@ -4,9 +4,10 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use tollgate_disk::{Disk, DiskFile, write_zeros};
+
 use super::error::LogError;
 use super::format::{COUNT_MAX, FORMAT_VERSION, SegmentHeader};
-use crate::disk::{Disk, DiskFile, write_zeros};
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")
@@ -206,7 +207,7 @@ impl Drop for NewSpare {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::FaultyDisk;
+    use crate::faulty_disk::FaultyDisk;
 
     /// If incomplete spares were not removed, every attempt on a full disk would leave another file behind.
     #[test]

@@ -14,8 +14,9 @@ use super::{
     receipt::ReceiptFile,
     segment::{NewSpare, SparePool, segment_name},
 };
-use crate::{DatabaseId, disk::DiskFile, planted_bug::PlantedBug};
+use crate::{DatabaseId, planted_bug::PlantedBug};
 use std::{path::PathBuf, sync::Arc};
+use tollgate_disk::DiskFile;
 
 /// The point at which an append is acknowledged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -401,8 +402,9 @@ impl SegmentPreallocator {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Disk, FaultyDisk};
+    use crate::faulty_disk::FaultyDisk;
     use std::path::Path;
+    use tollgate_disk::Disk;
 
     #[test]
     fn first_write_to_spare_page_is_zero_padded() {

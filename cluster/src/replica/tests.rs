@@ -6,8 +6,10 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::*;
-use crate::disk::{CrashRetention, FaultyDisk};
-use crate::log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open};
+use crate::{
+    faulty_disk::{CrashRetention, FaultyDisk},
+    log::{LogBatch, LogConfig, LogWriter, RecoveredGroup, open},
+};
 
 const GROUP: u32 = 3;
 

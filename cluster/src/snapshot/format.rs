@@ -8,8 +8,9 @@ use bytes::Bytes;
 use rkyv::rancor;
 use rkyv::with::InlineAsBox;
 use rkyv::{Archive, Serialize};
+use tollgate_disk::DataFile;
 
-use super::{DataFile, Section, SnapshotHeader};
+use super::{Section, SnapshotHeader};
 use crate::DatabaseId;
 use crate::log::{Membership, SnapshotMeta};
 

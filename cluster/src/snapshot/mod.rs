@@ -15,10 +15,9 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use thiserror::Error;
+use tollgate_disk::{DataFile, Disk};
 
-use crate::DatabaseId;
-use crate::disk::Disk;
-use crate::log::SnapshotMeta;
+use crate::{DatabaseId, log::SnapshotMeta};
 
 pub use check::check;
 pub use read::{Latest, open_file, open_latest, read_header};
@@ -42,19 +41,6 @@ pub struct SnapshotHeader {
     pub manifest: Bytes,
     /// The files that hold the rest of the snapshot's rows.
     pub files: Vec<DataFile>,
-}
-
-/// An immutable file next to the snapshots that reference it. Equal IDs imply equal content on every node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct DataFile {
-    /// A random number, which determines the [file name](data_file_name).
-    pub id: u64,
-    /// The storage engine's number for the file.
-    pub number: u64,
-    /// Length of the file in bytes.
-    pub bytes: u64,
-    /// CRC-32C of the whole file.
-    pub crc: u32,
 }
 
 /// A section of a snapshot file.
@@ -123,7 +109,6 @@ impl SnapshotError {
 }
 
 const SUFFIX: &str = ".snapshot";
-const DATA_SUFFIX: &str = ".sst";
 const UNFINISHED_SUFFIX: &str = ".snapshot.tmp";
 
 /// Returns the file name of a group's snapshot at a log index.
@@ -136,18 +121,6 @@ pub fn file_name(group: u32, index: u64) -> String {
 #[must_use]
 pub fn parse_file_name(name: &str) -> Option<(u32, u64)> {
     parse_name(name, SUFFIX).filter(|&(group, index)| file_name(group, index) == name)
-}
-
-/// Returns the name of a group's [`DataFile`].
-#[must_use]
-pub fn data_file_name(group: u32, id: u64) -> String {
-    format!("{group:08x}-{id:016x}{DATA_SUFFIX}")
-}
-
-/// Parses the group and ID from the name of a [`DataFile`].
-#[must_use]
-pub fn parse_data_file_name(name: &str) -> Option<(u32, u64)> {
-    parse_name(name, DATA_SUFFIX).filter(|&(group, id)| data_file_name(group, id) == name)
 }
 
 fn parse_name(name: &str, suffix: &str) -> Option<(u32, u64)> {

@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use tollgate_disk::{Disk, DiskFile};
+
 use super::format::{self, FILE_HEADER_BYTES, FORMAT_VERSION, SnapshotFormatError};
 use super::{Snapshot, SnapshotError, SnapshotHeader, file_name, list_indexes};
-use crate::disk::{Disk, DiskFile};
 
 /// The result of [`open_latest`].
 #[derive(Debug, Default)]

@@ -5,8 +5,9 @@
 
 use std::path::Path;
 
+use tollgate_disk::Disk;
+
 use super::{SUFFIX, SnapshotError, UNFINISHED_SUFFIX, file_name, parse_name};
-use crate::disk::Disk;
 use crate::log::SnapshotMeta;
 
 /// The two newest snapshots of a group that are known to be intact, because they were read back after writing

@@ -4,11 +4,12 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tollgate_disk::{Disk, DiskFile, WriteThrottle};
+
 use super::format::{self, ALIGN, FILE_HEADER_BYTES, SECTION_HEADER_BYTES};
 use super::{
     SUFFIX, Snapshot, SnapshotError, SnapshotHeader, UNFINISHED_SUFFIX, file_name, open_file, parse_name,
 };
-use crate::disk::{Disk, DiskFile, WriteThrottle};
 
 /// Size of each write. The throttle is called after each one.
 const CHUNK_BYTES: usize = 256 * 1024;

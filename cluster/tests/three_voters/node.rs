@@ -6,10 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use tollgate_cluster::disk::FaultyDisk;
-use tollgate_cluster::log::{self, LogBatch, LogConfig, LogWriter, SnapshotMeta};
-use tollgate_cluster::replica::{EntryKind, GroupConfig, Outbox, RaftMessage, Replica, RoleChange};
-use tollgate_cluster::snapshot::{RetainedSnapshots, SnapshotWriter, open_latest};
+use tollgate_cluster::{
+    faulty_disk::FaultyDisk,
+    log::{self, LogBatch, LogConfig, LogWriter, SnapshotMeta},
+    replica::{EntryKind, GroupConfig, Outbox, RaftMessage, Replica, RoleChange},
+    snapshot::{RetainedSnapshots, SnapshotWriter, open_latest},
+};
 
 use super::oracle::Oracle;
 

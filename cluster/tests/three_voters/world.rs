@@ -5,8 +5,10 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
-use tollgate_cluster::disk::{CrashRetention, FaultyDisk};
-use tollgate_cluster::replica::RaftMessage;
+use tollgate_cluster::{
+    faulty_disk::{CrashRetention, FaultyDisk},
+    replica::RaftMessage,
+};
 
 use super::node::Running;
 use super::oracle::Oracle;

@@ -15,7 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read},
 };
-use tollgate_cluster::snapshot::DataFile;
+use tollgate_disk::DataFile;
 
 /// Maximum number of attempts to list and read the manifests. Continuous backup may replace the newest
 /// manifest between the two steps.

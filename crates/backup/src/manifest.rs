@@ -9,6 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_cluster::{log, snapshot};
+use tollgate_disk::parse_data_file_name;
 
 const DIRECTORY: &str = "backups";
 const HEADER: &str = "# A backup of a Tollgate node: `tollgate restore` makes a data directory of it.\n";
@@ -128,7 +129,7 @@ pub fn append_checksum(text: &str) -> String {
 pub fn is_valid_file_name(name: &str) -> bool {
     log::segment_of_file(name).is_some()
         || snapshot::parse_file_name(name).is_some()
-        || snapshot::parse_data_file_name(name).is_some()
+        || parse_data_file_name(name).is_some()
 }
 
 impl Manifest {
@@ -172,7 +173,7 @@ impl Manifest {
 
     /// Returns the data files of the disk tier.
     pub fn data_files(&self) -> FilesByName<'_> {
-        by_name(self.files.iter().filter(|file| snapshot::parse_data_file_name(&file.name).is_some()))
+        by_name(self.files.iter().filter(|file| parse_data_file_name(&file.name).is_some()))
     }
 
     /// Serializes the manifest, including its header and checksum.

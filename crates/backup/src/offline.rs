@@ -11,9 +11,9 @@ use std::{
 };
 use tollgate_cluster::{
     DatabaseId,
-    disk::RealDisk,
     log::{self, LogConfig, LogWriter},
 };
+use tollgate_disk::RealDisk;
 use tollgate_engine::partition::Partition;
 use tollgate_node::runtime::{
     directory, recover::Recovery, recovery_progress::RecoveryProgress, snapshot_files::SnapshotDirectory,

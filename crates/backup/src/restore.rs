@@ -24,6 +24,7 @@ use tollgate_cluster::{
     log::{CopiedLog, GroupAppend, LogBatch},
     snapshot::{self, SnapshotHeader},
 };
+use tollgate_disk::data_file_name;
 use tollgate_node::runtime::directory::{self, NO_COMPILED_SCHEMAS, RESTORED};
 
 /// The subdirectory that holds the backup's own partitions while their rows are redistributed.
@@ -166,7 +167,7 @@ impl<'a> Restorable<'a> {
             .filter_map(|(group, base)| Some(snapshot::file_name(group, base.snapshot.as_ref()?.index)));
         let mut used: BTreeSet<String> = used.collect();
         for (group, base) in (0..).zip(&self.plan.bases) {
-            used.extend(base.data_files.iter().map(|file| snapshot::data_file_name(group, file.id)));
+            used.extend(base.data_files.iter().map(|file| data_file_name(group, file.id)));
         }
         self.source
             .snapshots
@@ -267,7 +268,7 @@ fn check_snapshot(
     let checked = snapshot::check(&mut archive.read(file))?;
     let Ok(head) = &checked else { return Ok(checked) };
     for expected in &head.files {
-        let name = snapshot::data_file_name(head.group, expected.id);
+        let name = data_file_name(head.group, expected.id);
         match source.data_files.get(name.as_str()) {
             None => return Ok(Err(format!("its data file {name} is not in the backup"))),
             Some(_) if verified.contains(&name) => continue,

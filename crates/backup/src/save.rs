@@ -18,6 +18,7 @@ use std::{
 };
 use tollgate_cluster::{log::CopiedLog, snapshot};
 use tollgate_config::limits;
+use tollgate_disk::data_file_name;
 
 /// Maximum piece size. It limits the work lost on an interruption, and keeps each write short enough that the
 /// node does not time out the connection.
@@ -234,8 +235,7 @@ fn verify(
             },
             None if is_snapshot => snapshot::check(&mut archive.read(file)).map(|checked| {
                 let head = checked?;
-                expected
-                    .extend(head.files.iter().map(|it| (snapshot::data_file_name(head.group, it.id), *it)));
+                expected.extend(head.files.iter().map(|it| (data_file_name(head.group, it.id), *it)));
                 Ok(())
             }),
             None => expected

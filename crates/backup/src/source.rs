@@ -18,12 +18,12 @@ use std::{
 };
 use tollgate_cluster::{
     consensus::GROUP,
-    disk::{Disk, DiskFile, RealDisk},
     log::{self, LogFiles},
     replica::FOUNDING_INDEX,
     snapshot,
 };
 use tollgate_config::limits;
+use tollgate_disk::{Disk, DiskFile, RealDisk, data_file_name};
 use tollgate_node::runtime::{directory, disk_tier, log_thread, replication::Replication};
 use tollgate_sys::clock;
 
@@ -128,7 +128,7 @@ impl Source {
                 }
             };
             for file in files {
-                let name = snapshot::data_file_name(*group, file.id);
+                let name = data_file_name(*group, file.id);
                 self.checksums.insert(name.clone(), file.crc);
                 sizes.insert(name, file.bytes);
             }

@@ -12,8 +12,8 @@ use std::{
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
-use tollgate_cluster::disk::{DirectoryLock, RealDisk};
 use tollgate_config::{S3Config, StorageLocation};
+use tollgate_disk::{DirectoryLock, RealDisk};
 
 /// Opens a target for restoring.
 pub fn open_for_read(location: &StorageLocation, s3: &S3Config) -> Result<Box<dyn Target>> {

@@ -15,8 +15,9 @@ use tollgate_cluster::{
     consensus::{FOUNDER, GROUP},
     log::{GroupAppend, LogStart, Membership, SnapshotMeta},
     replica::FOUNDING_INDEX,
-    snapshot::{DataFile, SnapshotHeader},
+    snapshot::SnapshotHeader,
 };
+use tollgate_disk::DataFile;
 use tollgate_engine::{block, round};
 
 /// The reason a point in time cannot be restored.

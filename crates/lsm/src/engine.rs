@@ -23,7 +23,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
 };
-use tollgate_cluster::snapshot::DataFile;
+use tollgate_disk::DataFile;
 
 /// The subdirectory of the snapshot directory that holds the working directories.
 const TREES: &str = "trees";

@@ -10,10 +10,7 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
-use tollgate_cluster::{
-    disk::{Disk, DiskFile},
-    snapshot::{DataFile, data_file_name},
-};
+use tollgate_disk::{DataFile, Disk, DiskFile, data_file_name};
 
 /// Size of each read during verification, and of the work between two checks during a compaction.
 pub(crate) const CHUNK_BYTES: u64 = 256 << 10;

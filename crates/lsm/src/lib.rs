@@ -19,7 +19,7 @@ pub use engine::LsmEngine;
 pub use files::{Counters, DataFiles, Lease, verify};
 
 use std::{io, path::PathBuf, sync::Arc};
-use tollgate_cluster::snapshot::DataFile;
+use tollgate_disk::DataFile;
 use tollgate_storage::tier::{DiskError, DiskView, Put};
 
 /// A callback that puts the entries of a batch, in ascending key order.

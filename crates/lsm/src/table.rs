@@ -14,7 +14,7 @@ use lsm_tree::{
     },
 };
 use std::{fs::File, io, sync::OnceLock};
-use tollgate_cluster::{disk::Disk, snapshot::DataFile};
+use tollgate_disk::{DataFile, Disk};
 
 pub(crate) struct TableFile {
     pub(crate) table: Table,

@@ -3,7 +3,7 @@
 use crate::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
 use std::{collections::BTreeMap, fs, path::Path, sync::atomic::Ordering::Relaxed};
-use tollgate_cluster::disk::RealDisk;
+use tollgate_disk::RealDisk;
 use tollgate_storage::tier::Direction;
 
 type Model = BTreeMap<Vec<u8>, Vec<u8>>;

@@ -19,7 +19,7 @@ use std::{
         atomic::{AtomicU64, Ordering::Relaxed},
     },
 };
-use tollgate_cluster::snapshot::DataFile;
+use tollgate_disk::DataFile;
 use tollgate_storage::tier::{DiskError, DiskView};
 
 /// Number of flushed tables that starts a compaction. More tables mean fewer rewrites but slower reads.

@@ -8,11 +8,12 @@ use std::{path::Path, sync::Arc};
 use tollgate_cluster::{
     DatabaseId,
     consensus::{Digest, Frame, Heartbeat, Ineligibility},
-    disk::{Disk, FaultyDisk},
+    faulty_disk::FaultyDisk,
     log::{self, CopiedLog, GroupAppend, LogBatch, LogConfig, LogError, LogStart, Membership, SnapshotMeta},
     replica::{GroupConfig, Outbox, RaftMessage, Replica},
     snapshot::{self, SnapshotHeader, SnapshotWriter},
 };
+use tollgate_disk::Disk;
 use tollgate_engine::{
     block,
     forwarding::Receipt,

@@ -10,7 +10,7 @@ use std::path::Path;
 use tollgate_cluster::{
     DatabaseId,
     consensus::Frame,
-    disk::{CrashRetention, FaultyDisk},
+    faulty_disk::{CrashRetention, FaultyDisk},
     log::{self, RecordSummary},
 };
 use tollgate_node::runtime::log_repair;

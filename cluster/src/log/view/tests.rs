@@ -7,8 +7,10 @@ use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 use super::*;
-use crate::disk::FaultyDisk;
-use crate::log::{GroupAppend, LogBatch, LogConfig, LogWriter, open};
+use crate::{
+    faulty_disk::FaultyDisk,
+    log::{GroupAppend, LogBatch, LogConfig, LogWriter, open},
+};
 
 const GROUP: u32 = 6;
 

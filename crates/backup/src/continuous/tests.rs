@@ -321,7 +321,7 @@ fn grow(node: &mut Node, rng: &mut SmallRng) {
 #[test]
 fn corrupt_data_file_is_reported_instead_of_uploaded() {
     let (store, mut node) = (Store::default(), Node::default());
-    let (mut copier, name) = (copier(&store, 1, 60), tollgate_cluster::snapshot::data_file_name(0, 1));
+    let (mut copier, name) = (copier(&store, 1, 60), tollgate_disk::data_file_name(0, 1));
     node.append(&segment(1), 10);
     node.back_up(&mut copier).unwrap();
     node.checksums.insert(name.clone(), crc32c::crc32c(b"good"));

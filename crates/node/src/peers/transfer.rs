@@ -23,11 +23,8 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep_until, timeout},
 };
-use tollgate_cluster::{
-    consensus::SnapshotOffer,
-    disk::DiskFile,
-    snapshot::{self, DataFile},
-};
+use tollgate_cluster::{consensus::SnapshotOffer, snapshot};
+use tollgate_disk::{DataFile, DiskFile};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::clock;
 

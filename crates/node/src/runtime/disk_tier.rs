@@ -20,10 +20,8 @@ use std::{
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     },
 };
-use tollgate_cluster::{
-    disk::{RealDisk, WriteThrottle},
-    snapshot::{self, DataFile, SnapshotHeader},
-};
+use tollgate_cluster::snapshot::{self, SnapshotHeader};
+use tollgate_disk::{DataFile, RealDisk, WriteThrottle, parse_data_file_name};
 use tollgate_engine::{call::PartitionId, partition::Partition};
 use tollgate_lsm::{DataFiles, Engine, Fill, Lease, LsmEngine, Tree};
 use tollgate_rules::{CompiledCatalog, Policies};
@@ -301,7 +299,7 @@ impl DiskTier {
     fn collect(&self, partitions: &BTreeSet<u32>) -> io::Result<()> {
         let DataFiles { disk, directory, .. } = &*self.files;
         let names = disk.list(directory)?;
-        let files = names.iter().filter_map(|name| snapshot::parse_data_file_name(name));
+        let files = names.iter().filter_map(|name| parse_data_file_name(name));
         let mut garbage: BTreeSet<_> =
             files.filter(|(partition, _)| partitions.contains(partition)).collect();
         if garbage.is_empty() {
@@ -339,7 +337,7 @@ impl DiskTier {
     /// Returns the data files and working files that are not tables of a current tree.
     pub(super) fn obsolete_files(&self) -> io::Result<BTreeSet<PathBuf>> {
         let names = self.files.disk.list(&self.files.directory)?;
-        let names = names.iter().filter(|name| snapshot::parse_data_file_name(name).is_some());
+        let names = names.iter().filter(|name| parse_data_file_name(name).is_some());
         let mut paths: BTreeSet<_> = names.map(|name| self.files.directory.join(name)).collect();
         paths.extend(self.engine.working_files());
         self.trees().values().flat_map(|tree| tree.paths()).for_each(|path| _ = paths.remove(&path));

@@ -2,7 +2,8 @@
 
 use anyhow::Result;
 use std::path::Path;
-use tollgate_cluster::{DatabaseId, consensus::GROUP, disk::Disk, log::Repair, snapshot};
+use tollgate_cluster::{DatabaseId, consensus::GROUP, log::Repair, snapshot};
+use tollgate_disk::Disk;
 
 /// Returns a lossless repair for the WAL in directory `log`, if one is possible.
 pub fn plan<'a>(

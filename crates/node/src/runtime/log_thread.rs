@@ -164,7 +164,7 @@ mod tests {
     use crossbeam::channel::unbounded;
     use std::path::Path;
     use tollgate_cluster::{
-        disk::{CrashRetention, FaultyDisk},
+        faulty_disk::{CrashRetention, FaultyDisk},
         log::{self, GroupAppend, LogConfig},
     };
 

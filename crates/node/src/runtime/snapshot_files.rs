@@ -11,12 +11,12 @@ use std::{
 use tollgate_cluster::{
     DatabaseId,
     consensus::Consensus,
-    disk::{Disk, WriteThrottle},
     log::{Membership, SnapshotMeta},
     planted_bug::PlantedBug,
     replica::{FOUNDING_INDEX, Position},
     snapshot::{self, RetainedSnapshots, Snapshot, SnapshotHeader, SnapshotWriter},
 };
+use tollgate_disk::{Disk, WriteThrottle};
 use tollgate_engine::{
     call::PartitionId,
     partition::{PartitionState, PositionedSnapshot},

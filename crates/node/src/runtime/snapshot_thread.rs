@@ -446,10 +446,11 @@ mod tests {
     use crossbeam::channel::bounded;
     use tollgate_cluster::{
         consensus::GROUP,
-        disk::{Disk, FaultyDisk},
+        faulty_disk::FaultyDisk,
         log::{self, LogConfig},
         replica::Position,
     };
+    use tollgate_disk::Disk;
     use tollgate_schema::catalog::Catalog;
     use tollgate_storage::Store;
 

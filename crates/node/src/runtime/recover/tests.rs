@@ -5,7 +5,7 @@ use std::path::Path;
 use tollgate_cluster::{
     DatabaseId,
     consensus::{FOUNDER, GROUP},
-    disk::FaultyDisk,
+    faulty_disk::FaultyDisk,
     log::{self, GroupAppend, LogBatch, LogConfig, LogStart, Membership},
 };
 

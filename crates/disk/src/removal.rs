@@ -108,7 +108,7 @@ fn free_bytes(file: &File) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::{Disk, RealDisk};
+    use crate::{Disk, RealDisk};
 
     #[test]
     fn shrink_truncates_in_steps_only_when_file_is_unused() {

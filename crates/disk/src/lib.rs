@@ -1,9 +1,10 @@
-//! The file system interface used by the log and snapshots. Tests substitute [`FaultyDisk`] for [`RealDisk`].
+//! The file system interface of the write-ahead log, snapshots and the disk tier. Tests replace [`RealDisk`]
+//! with an implementation that injects faults.
 //!
-//! All file access in this crate goes through this module. Calls block, so the server makes them from its log
-//! and snapshot threads.
+//! Calls block, so the server makes them from background threads. The crate's only thread frees removed
+//! files.
 
-mod faulty;
+mod data_file;
 mod real;
 mod removal;
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use faulty::{CrashRetention, FaultyDisk};
+pub use data_file::{DataFile, data_file_name, parse_data_file_name};
 pub use real::{DirectoryLock, RealDisk};
 
 /// A directory tree with explicit durability: only synced changes are guaranteed to survive a power loss.

@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 
-use super::{Disk, DiskFile};
 use crate::random::SplitMix64;
 use image::{Image, NameChange};
+use tollgate_disk::{Disk, DiskFile};
 
 /// The unsynced data that survives a simulated crash.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
