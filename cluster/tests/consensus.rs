@@ -8,12 +8,14 @@ use std::sync::Arc;
 
 use tollgate_cluster::{
     consensus::{
-        Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, Digest, Frame, GROUP, Ineligibility, InvalidReplica,
-        MemberConfig, MembershipError, Now, ReplicatedLog, Role, TICK_MS,
+        Actions, Consensus, Digest, Frame, GROUP, Ineligibility, InvalidReplica, MemberConfig,
+        MembershipError, Now, ReplicatedLog, Role, TICK_MS,
     },
     faulty_disk::FaultyDisk,
     log::{self, LogBatch, LogConfig},
 };
+
+const ELECTION_TIMEOUT_MS: u64 = 500;
 
 const SECOND: u64 = 1_000 / TICK_MS;
 
@@ -41,7 +43,7 @@ impl Nodes {
     }
 
     fn add(&mut self, name: &'static str) {
-        self.add_with_timeout(name, DEFAULT_ELECTION_TIMEOUT_MS);
+        self.add_with_timeout(name, ELECTION_TIMEOUT_MS);
     }
 
     fn add_with_timeout(&mut self, name: &'static str, election_timeout_ms: u64) {

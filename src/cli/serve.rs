@@ -9,8 +9,8 @@ use std::{
     process::ExitCode,
     sync::Arc,
 };
-use tollgate_config::{CompiledSchemas, Config, LogFormat, Override, packs};
-use tollgate_node::{peers::joining, runtime::directory};
+use tollgate_config::{CompiledSchemas, Config, LogFormat, Override};
+use tollgate_node::{peers::joining, runtime::directory, settings::packs};
 use tollgate_registry::{Registry, registry::RegistryError};
 use tollgate_schema::ddl::DdlErrorKind;
 use tollgate_sys::stop::StopSignal;

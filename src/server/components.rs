@@ -3,7 +3,7 @@
 
 use anyhow::Result;
 use std::sync::Arc;
-use tollgate_config::{Config, replicated::ReplicatedConfig};
+use tollgate_config::Config;
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
 use tollgate_export::{stats::ExportStats, webhooks::WebhookService};
 use tollgate_node::{
@@ -21,6 +21,7 @@ use tollgate_node::{
         snapshot_thread::SnapshotTrigger, status_board::StatusBoard, watchdog::Watchdog,
     },
     security::{Origin, Security},
+    settings::{self, replicated::ReplicatedConfig},
     traces::Tracer,
 };
 use tollgate_registry::SharedRegistry;
@@ -72,7 +73,8 @@ impl Core {
         let ring = Arc::new(Ring::new(config.partitions));
         let high_watermarks = Arc::new(HighWatermarks::new(config.partitions));
         let short_procedures = Arc::new(ShortProcedures::new(&registry.get()));
-        let router = Arc::new(CallRouter::new(registry, ring, executors.clone(), config.token_key()?));
+        let router =
+            Arc::new(CallRouter::new(registry, ring, executors.clone(), settings::token_key(&config)?));
         let memory_max = usage::memory_max(usage::usage(&config.data_dir), config.limits.memory_bytes);
         if memory_max > 0 {
             tollgate_storage::set_summary_capacity(memory_max / 8);

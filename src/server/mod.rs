@@ -67,6 +67,7 @@ use tollgate_node::{
         upgrade,
         watchdog::WatchdogThread,
     },
+    settings,
 };
 use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_rules::formats::tokens;
@@ -116,7 +117,7 @@ impl Node {
         registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         config.check_cluster()?;
         check_features(&config)?;
-        let token_key = config.token_key()?;
+        let token_key = settings::token_key(&config)?;
         tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
         configure_process(&config);
         let directory = DataDirectory::open(&config)?;
@@ -438,7 +439,8 @@ impl Threads {
         }
         let services = Services::new(&core, files.directory.tier.clone())?;
         security::check(&config, &services.security, directory, partitions[0].store(), &addresses)?;
-        let retention = core.cluster.as_deref().map_or_else(|| config.retention(), Cluster::retention);
+        let retention =
+            core.cluster.as_deref().map_or_else(|| settings::retention(&config), Cluster::retention);
         let retention = Arc::new(RwLock::new(retention));
         *board.recovery.lock() =
             RecoveryMetrics { ms: 0, blocks: report.blocks, snapshots_refused: report.snapshots_refused };

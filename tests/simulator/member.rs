@@ -13,10 +13,11 @@ use std::{
     },
 };
 use tollgate_cluster::{
-    consensus::{Actions, Consensus, DEFAULT_ELECTION_TIMEOUT_MS, GROUP, LogEvent, MemberConfig, Now},
+    consensus::{Actions, Consensus, GROUP, LogEvent, MemberConfig, Now},
     faulty_disk::{CrashRetention, FaultyDisk},
     log::{self, LogBatch, LogConfig, LogError, LogWriter},
 };
+use tollgate_config::ClusterConfig;
 use tollgate_disk::Disk;
 use tollgate_engine::{
     call::{Arrival, Batch, PartitionId, ReplySink, Target},
@@ -217,7 +218,7 @@ impl Member {
             member: self.id,
             name: self.name.clone(),
             recent_bytes_max: 4 << 10,
-            election_timeout_ms: DEFAULT_ELECTION_TIMEOUT_MS,
+            election_timeout_ms: ClusterConfig::default().election_timeout_ms,
             seed,
         };
         let mut consensus = Consensus::new(config, log).expect("valid log");

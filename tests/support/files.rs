@@ -45,7 +45,7 @@ pub(crate) fn copy_pack(name: &str, directory: &Path) -> PathBuf {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("procedures/packs").join(name);
     let copy = directory.join(name);
     fs::create_dir(&copy).unwrap();
-    for (file, text) in tollgate_config::packs::read(&source).unwrap().files {
+    for (file, text) in tollgate_node::settings::packs::read(&source).unwrap().files {
         fs::write(copy.join(file), text).unwrap();
     }
     copy

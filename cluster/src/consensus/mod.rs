@@ -63,8 +63,6 @@ pub const FOUNDER: u64 = 1;
 /// Interval between calls of [`Consensus::tick`].
 pub const TICK_MS: u64 = 25;
 const HEARTBEAT_TICKS: u64 = 4;
-/// The default of [`MemberConfig::election_timeout_ms`].
-pub const DEFAULT_ELECTION_TIMEOUT_MS: u64 = 500;
 
 /// A period during which this node may execute calls. A Raft term can contain several epochs, because a
 /// failed leadership transfer ends the current one.

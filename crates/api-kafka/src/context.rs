@@ -1,7 +1,7 @@
 //! The dependencies of the Kafka front end, which the server supplies at startup.
 
 use std::sync::Arc;
-use tollgate_config::{Config, replicated::ReplicatedConfig};
+use tollgate_config::Config;
 use tollgate_engine::high_watermarks::HighWatermarks;
 use tollgate_node::{
     calls::{latency::Latency, router::CallRouter, schema_change::SchemaChanges},
@@ -9,6 +9,7 @@ use tollgate_node::{
     ports::port::Port,
     runtime::{clock_monitor::ClockMonitor, executors::Executors},
     security::Security,
+    settings::replicated::ReplicatedConfig,
     traces::Tracer,
 };
 use tollgate_services::{schema_registry::Schemas, status::identity::NodeIdentity};

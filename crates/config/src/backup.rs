@@ -116,36 +116,52 @@ pub(crate) fn optional_location<'de, D: Deserializer<'de>>(
     (!text.is_empty()).then(|| text.parse()).transpose().map_err(de::Error::custom)
 }
 
-impl FromStr for StorageLocation {
-    type Err = String;
+/// An invalid storage location. The messages omit the URL, which may contain a secret.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LocationError {
+    #[error(
+        "unsupported URL scheme; expected a directory, s3://BUCKET/PREFIX, \
+         gs://BUCKET/PREFIX or az://CONTAINER/PREFIX"
+    )]
+    Scheme,
+    #[error("invalid bucket name; use only letters, digits, '-', '_' and '.'")]
+    BucketName,
+    #[error("a prefix cannot contain control characters or the segments '.' and '..'")]
+    Prefix,
+    #[error("the URL cannot have a query; put a SAS token in AZURE_STORAGE_SAS_TOKEN")]
+    Query,
+    #[error(transparent)]
+    Home(#[from] units::HomeError),
+}
 
-    fn from_str(text: &str) -> Result<StorageLocation, String> {
+impl FromStr for StorageLocation {
+    type Err = LocationError;
+
+    fn from_str(text: &str) -> Result<StorageLocation, LocationError> {
         let (scheme, rest) = text.split_once(':').unwrap_or_default();
         // A mistyped URL, such as `s3:/bucket`, must not silently become a local directory.
         let resembles_url = text.contains("://") || (rest.starts_with('/') && !scheme.contains('/'));
         let (provider, rest) = match (StorageProvider::from_scheme(scheme), rest.strip_prefix("//")) {
             (Some(provider), Some(rest)) => (provider, rest),
             (None, _) if !resembles_url => {
-                return units::expand_home(text.into()).map(StorageLocation::Directory);
+                return Ok(StorageLocation::Directory(units::expand_home(text.into())?));
             }
             _ => {
-                return Err("unsupported URL scheme; expected a directory, s3://BUCKET/PREFIX, \
-                            gs://BUCKET/PREFIX or az://CONTAINER/PREFIX"
-                    .to_string());
+                return Err(LocationError::Scheme);
             }
         };
         let (name, prefix) = rest.split_once('/').unwrap_or((rest, ""));
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
         if name.trim_matches('.').is_empty() || !name.bytes().all(is_allowed) {
-            return Err("invalid bucket name; use only letters, digits, '-', '_' and '.'".into());
+            return Err(LocationError::BucketName);
         }
         let parts = prefix.split('/').filter(|part| !part.is_empty());
         if parts.clone().any(|part| matches!(part, "." | "..") || part.bytes().any(|b| b.is_ascii_control()))
         {
-            return Err("a prefix cannot contain control characters or the segments '.' and '..'".to_string());
+            return Err(LocationError::Prefix);
         }
         if provider == StorageProvider::Azure && prefix.contains('?') {
-            return Err("the URL cannot have a query; put a SAS token in AZURE_STORAGE_SAS_TOKEN".to_string());
+            return Err(LocationError::Query);
         }
         let prefix = parts.flat_map(|part| [part, "/"]).collect();
         Ok(StorageLocation::Bucket(BucketLocation { provider, name: name.to_string(), prefix }))
@@ -189,7 +205,7 @@ mod tests {
         }
         let buckets = ["s3://", "s3://key:secret@b/gate", "s3://b/../c", "az://b/c?sig=secret"];
         for invalid in buckets.into_iter().chain(["ftp://b", "s3:/b", "gs:b", "gcs:/b"]) {
-            let error = invalid.parse::<StorageLocation>().unwrap_err();
+            let error = invalid.parse::<StorageLocation>().unwrap_err().to_string();
             assert!(!error.contains("secret"), "{error}");
         }
     }

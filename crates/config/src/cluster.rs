@@ -4,7 +4,6 @@ use crate::{Config, Durability, units};
 use anyhow::{Result, ensure};
 use serde::Deserialize;
 use std::{net::SocketAddr, path::PathBuf};
-use tollgate_cluster::consensus::DEFAULT_ELECTION_TIMEOUT_MS;
 
 /// Cluster membership settings of this node.
 #[derive(Clone, Debug, Deserialize)]
@@ -49,7 +48,7 @@ impl Default for ClusterConfig {
             host: String::new(),
             seeds: Vec::new(),
             compare_every_ms: 600_000,
-            election_timeout_ms: DEFAULT_ELECTION_TIMEOUT_MS,
+            election_timeout_ms: 500,
             tls: PeerTlsConfig::default(),
         }
     }

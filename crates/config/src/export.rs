@@ -3,7 +3,6 @@
 use crate::{S3Config, StorageLocation, backup, units};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use tollgate_formats::Format;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind},
     suggest::did_you_mean,
@@ -101,18 +100,6 @@ pub enum ExportFormat {
     /// Avro, with schemas registered under the names of the destination topics.
     Avro,
     Parquet,
-}
-
-impl ExportFormat {
-    /// Returns the message format, or `None` for a file format.
-    pub fn message_format(self) -> Option<Format> {
-        match self {
-            ExportFormat::Csv => Some(Format::Csv),
-            ExportFormat::Json => Some(Format::Json),
-            ExportFormat::Avro => Some(Format::Avro),
-            ExportFormat::Parquet => None,
-        }
-    }
 }
 
 const YEAR_MS: u64 = 365 * 86_400_000;

@@ -1,5 +1,8 @@
 //! The server configuration (`tollgate.toml`) and the fixed [`limits`]. Unknown keys are errors, so that a
 //! misspelled setting is not silently ignored.
+//!
+//! The configuration is plain data, which `tollgate_node::settings` converts to the types of other crates.
+//! Code that runs for every request does not belong here.
 
 mod backup;
 mod cluster;
@@ -8,18 +11,15 @@ pub mod export;
 mod kafka;
 pub mod limits;
 mod load;
-pub mod packs;
 mod parse;
 #[cfg(test)]
 mod reference;
-pub mod replicated;
 pub mod schema_registry;
 mod security;
-mod tokens;
 mod traces;
 pub mod units;
 
-pub use backup::{BackupConfig, BucketLocation, S3Config, StorageLocation, StorageProvider};
+pub use backup::{BackupConfig, BucketLocation, LocationError, S3Config, StorageLocation, StorageProvider};
 pub use cluster::{ClusterConfig, PeerTlsConfig};
 pub use environment::{Override, VARIABLE_PREFIX};
 pub use kafka::{KafkaConfig, Mechanism, TopicConfig};
@@ -29,9 +29,8 @@ pub use traces::TracesConfig;
 
 use export::{self as export_config, ExportConfig};
 use schema_registry::SchemaRegistryConfig;
-use serde::Deserialize;
+use serde::{Deserialize, de};
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf, time::Duration};
-use tollgate_engine::expiry::{ExportRetention, Retention};
 
 /// The point at which a transaction is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
@@ -58,14 +57,14 @@ pub enum CompiledSchemas {
 }
 
 impl TryFrom<toml::Value> for CompiledSchemas {
-    type Error = String;
+    type Error = de::value::Error;
 
-    fn try_from(value: toml::Value) -> Result<CompiledSchemas, String> {
+    fn try_from(value: toml::Value) -> Result<CompiledSchemas, Self::Error> {
         match value {
             toml::Value::Boolean(true) => Ok(CompiledSchemas::Enabled),
             toml::Value::Boolean(false) => Ok(CompiledSchemas::Disabled),
             toml::Value::String(text) if text == "auto" => Ok(CompiledSchemas::Auto),
-            other => Err(format!("expected true, false or \"auto\", found {other}")),
+            other => Err(de::Error::custom(format!("expected true, false or \"auto\", found {other}"))),
         }
     }
 }
@@ -330,7 +329,7 @@ impl Default for Limits {
 
 impl Default for SessionConfig {
     fn default() -> SessionConfig {
-        SessionConfig { keep_hours: 24, rows: crate::limits::SESSIONS_MAX }
+        SessionConfig { keep_hours: 24, rows: 250_000 }
     }
 }
 
@@ -395,24 +394,6 @@ impl Config {
         }
     }
 
-    /// Returns the retention limits for streams, stored responses and export backlogs.
-    pub fn retention(&self) -> Retention {
-        const HOUR_US: i64 = 3_600_000_000;
-        let sessions_us = i64::from(self.sessions.keep_hours) * HOUR_US;
-        let export_retention = |export: &ExportConfig| {
-            let (export, backlog_rows_max) = (export.name.clone(), export.backlog_rows_max);
-            move |stream: &String| ExportRetention {
-                export: export.clone(),
-                stream: stream.to_uppercase(),
-                backlog_rows_max,
-            }
-        };
-        let exports =
-            self.export.iter().flat_map(|export| export.streams.iter().map(export_retention(export)));
-        let stream_rows = if self.limits.stream_rows == 0 { u64::MAX } else { self.limits.stream_rows };
-        Retention { stream_rows, sessions_us, exports: exports.collect() }
-    }
-
     /// Returns the number of network threads to start.
     pub fn network_thread_count(&self) -> usize {
         match (self.network_threads, self.executor_count()) {
@@ -443,11 +424,6 @@ impl Config {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn zero_stream_rows_means_unlimited() {
-        assert_eq!(Config::parse("[limits]\nstream_rows = 0").unwrap().retention().stream_rows, u64::MAX);
-    }
 
     #[test]
     fn sample_matches_defaults() {

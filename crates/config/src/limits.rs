@@ -1,7 +1,6 @@
 //! Fixed server limits and their rationale. Admission control rejects excess load before it reaches the state
 //! machine.
 
-pub use tollgate_engine::limits::*;
 use tollgate_sys::{crash::SOCKETS_MAX, memory_pool::REQUEST_MEMORY_BYTES_MIN};
 
 /// Maximum size of a VoltDB login request or response.

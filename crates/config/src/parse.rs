@@ -18,11 +18,7 @@ const REMOVED_KEYS: [(&str, &str); 3] = [
 /// Deserializes `text` with the overrides of `environment`. Errors in `text` start with `prefix`.
 pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Result<Config, String> {
     let mut root = DeTable::parse(text).map_err(|error| {
-        format!(
-            "{prefix}line {}: {}",
-            line_of(text, &error),
-            tollgate_rules::toml_error_message(text, &error)
-        )
+        format!("{prefix}line {}: {}", line_of(text, &error), describe_syntax_error(text, &error))
     })?;
     let mut warnings = environment.warnings.clone();
     for (key, advice) in REMOVED_KEYS {
@@ -61,6 +57,16 @@ fn remove<'a>(table: &mut DeTable<'a>, path: &str) -> Option<DeValue<'a>> {
 fn line_of(text: &str, error: &toml::de::Error) -> usize {
     let at = error.span().map_or(0, |span| span.start).min(text.len());
     text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1
+}
+
+/// Formats a syntax error on one line. Names a duplicate key, which the TOML parser omits.
+fn describe_syntax_error(text: &str, error: &toml::de::Error) -> String {
+    match (error.message().trim(), error.span().and_then(|span| text.get(span))) {
+        ("duplicate key", Some(key)) => {
+            format!("duplicate key `{key:.80}`; merge it with the earlier definition")
+        }
+        (message, _) => message.replace('\n', "; "),
+    }
 }
 
 /// Adds a spelling suggestion, the correct section or an example value to a serde error message.

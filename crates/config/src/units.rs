@@ -165,22 +165,31 @@ pub(crate) fn paths<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Pa
     paths.into_iter().map(expand_home).collect::<Result<_, _>>().map_err(de::Error::custom)
 }
 
+/// A path whose leading `~` cannot be expanded.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum HomeError {
+    #[error("{0:?}: no home directory is set; use an absolute path")]
+    NotSet(PathBuf),
+    #[error("{0:?}: ~user is not supported; use an absolute path or ~/")]
+    OtherUser(PathBuf),
+}
+
 /// Replaces a leading `~` with the home directory.
 ///
 /// # Errors
 ///
 /// Fails if there is no home directory or the path has the form `~user`.
-pub fn expand_home(path: PathBuf) -> Result<PathBuf, String> {
+pub fn expand_home(path: PathBuf) -> Result<PathBuf, HomeError> {
     expand_tilde(path, std::env::home_dir().as_deref())
 }
 
-fn expand_tilde(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, String> {
+fn expand_tilde(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, HomeError> {
     let home = home.filter(|home| !home.as_os_str().is_empty());
     match (path.strip_prefix("~"), home) {
         (Ok(rest), Some(home)) => Ok(home.join(rest)),
-        (Ok(_), None) => Err(format!("{path:?}: no home directory is set; use an absolute path")),
+        (Ok(_), None) => Err(HomeError::NotSet(path)),
         (Err(_), _) if path.as_os_str().as_encoded_bytes().starts_with(b"~") => {
-            Err(format!("{path:?}: ~user is not supported; use an absolute path or ~/"))
+            Err(HomeError::OtherUser(path))
         }
         (Err(_), _) => Ok(path),
     }
@@ -234,7 +243,9 @@ mod tests {
         assert_eq!(expand_tilde("~/data", Some(home)), Ok("/users/ann/data".into()));
         assert_eq!(expand_tilde("~", Some(home)), Ok("/users/ann".into()));
         assert_eq!(expand_tilde("data/~", Some(home)), Ok("data/~".into()));
-        assert!(expand_tilde("~bob/data", Some(home)).unwrap_err().contains("use an absolute path"));
-        assert!(expand_tilde("~/data", None).unwrap_err().contains("no home directory"));
+        assert!(
+            expand_tilde("~bob/data", Some(home)).unwrap_err().to_string().contains("use an absolute path")
+        );
+        assert!(expand_tilde("~/data", None).unwrap_err().to_string().contains("no home directory"));
     }
 }

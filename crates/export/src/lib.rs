@@ -46,11 +46,12 @@ use std::{
 };
 use tollgate_config::{
     StorageLocation,
-    export::{ExportConfig, ExportMode},
-    replicated::ReplicatedConfig,
+    export::{ExportConfig, ExportFormat, ExportMode},
 };
-use tollgate_formats::{Encoder, Options};
-use tollgate_node::{calls::schema_change::SchemaDependent, runtime::thread::join};
+use tollgate_formats::{Encoder, Format, Options};
+use tollgate_node::{
+    calls::schema_change::SchemaDependent, runtime::thread::join, settings::replicated::ReplicatedConfig,
+};
 use tollgate_registry::Registry;
 use tollgate_schema::catalog::{Catalog, TableDef, TableKind};
 use tollgate_sys::stop::StopSignal;
@@ -84,8 +85,13 @@ pub fn check(exports: &[ExportConfig], catalog: &Catalog) -> Result<()> {
 }
 
 fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
-    let format =
-        export.format().message_format().context("Parquet cannot be used as a Kafka message format")?;
+    let format = match export.format() {
+        ExportFormat::Csv => Format::Csv,
+        ExportFormat::Json => Format::Json,
+        ExportFormat::Avro => Format::Avro,
+        ExportFormat::Parquet => anyhow::bail!("Parquet cannot be used as a Kafka message format"),
+    };
+
     let options = Options { value_format: format, key_format: format, ..Options::default() };
     let key: &[usize] = match &def.kind {
         TableKind::Stream { key, .. } => key,

@@ -5,6 +5,7 @@
 //! - [`calls`] admits calls and routes them to executors.
 //! - [`runtime`] runs the executor, log and snapshot threads, and recovers the data directory.
 //! - [`peers`] connects the nodes of a cluster.
+//! - [`settings`] converts the configuration, and loads the packs and the key that it names.
 //! - [`traces`] exports OpenTelemetry spans.
 
 pub mod calls;
@@ -12,4 +13,5 @@ pub mod peers;
 pub mod ports;
 pub mod runtime;
 pub mod security;
+pub mod settings;
 pub mod traces;

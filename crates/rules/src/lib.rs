@@ -25,7 +25,7 @@ pub use compile::{
     compiled_catalog::{CompiledCatalog, PackProcedures, procedures},
     costs::Cost,
     definition::is_attachment,
-    diagnostic::{Diagnostic, PackError, error_lines, toml_error_message},
+    diagnostic::{Diagnostic, PackError, error_lines},
     is_name, lists_of, model_files,
     pack_schema::{SCHEMA_FILE, rollback_warnings},
     parse_duration_us, ruleset, sha256,

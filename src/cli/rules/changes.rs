@@ -13,7 +13,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_config::packs;
+use tollgate_node::settings::packs;
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 

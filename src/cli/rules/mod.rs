@@ -26,7 +26,7 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_config::packs;
+use tollgate_node::settings::packs;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
 use tollgate_rules::{Diagnostic, compile::costs};
 use tollgate_schema::catalog::PackDef;

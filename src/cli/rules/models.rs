@@ -7,7 +7,7 @@ use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
 use serde_json::{Value as Json, json};
 use std::{path::PathBuf, process::ExitCode};
-use tollgate_config::packs;
+use tollgate_node::settings::packs;
 use tollgate_registry::stored_models::CHUNK_BYTES;
 use tollgate_rules::model_store;
 use tollgate_schema::catalog::PackDef;

@@ -15,7 +15,8 @@ use std::{
     path::{Path, PathBuf},
     process::ExitCode,
 };
-use tollgate_config::{limits, packs};
+use tollgate_config::limits;
+use tollgate_node::settings::packs;
 use tollgate_rules::{model::Ruleset, model_store};
 use tollgate_schema::catalog::PackDef;
 

@@ -32,9 +32,8 @@ use tollgate_analysis::{
     select_policy,
     training::{TrainingSet, WARNINGS_KEY},
 };
-use tollgate_config::packs;
 use tollgate_formats::columnar::{ColumnarError, DatasetWriter, Field, ParquetReader, RowGroup};
-use tollgate_node::security::random_secret;
+use tollgate_node::{security::random_secret, settings::packs};
 use tollgate_procedures::Abort;
 use tollgate_registry::{Registry, registry::check_pack};
 use tollgate_rules::{Policy, formats::tokens::TokenKey, is_name};

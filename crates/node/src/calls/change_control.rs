@@ -1,9 +1,9 @@
 //! Cluster-wide preconditions for DDL and rule deployments.
 
 use super::schema_change::SchemaRejection;
-use crate::peers::cluster::Cluster;
+use crate::{peers::cluster::Cluster, settings::replicated::ReplicatedConfig};
 use std::sync::Arc;
-use tollgate_config::{Config, replicated::ReplicatedConfig};
+use tollgate_config::Config;
 
 /// The conditions under which the schema or the rules may change.
 #[derive(Clone)]

@@ -16,6 +16,7 @@ use crate::{
         executors::{Executors, LocalCopy},
         replication::{Leadership, Replication},
     },
+    settings::replicated::ReplicatedConfig,
 };
 use anyhow::Result;
 use parking_lot::Mutex;
@@ -34,7 +35,7 @@ use tokio::{
 use tollgate_cluster::consensus::{
     Consensus, LeaderEpoch, MemberView, MembershipError, Role, Staleness, TICK_MS,
 };
-use tollgate_config::{Config, limits, replicated::ReplicatedConfig};
+use tollgate_config::{Config, limits};
 use tollgate_engine::{engine::Engine, expiry::Retention};
 use tollgate_registry::schema_change::CONFIGURED_AT_START;
 use tollgate_sys::{clock, tls::Stream};

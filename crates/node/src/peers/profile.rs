@@ -1,9 +1,12 @@
 //! The metadata that a node advertises to its peers: its addresses, version and data settings.
 
-use crate::ports::listeners::Addresses;
+use crate::{
+    ports::listeners::Addresses,
+    settings::{self, replicated::DataConfig},
+};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, fmt, net::SocketAddr};
-use tollgate_config::{Config, replicated::DataConfig};
+use tollgate_config::Config;
 use tollgate_engine::expiry::Retention;
 use tollgate_registry::Registry;
 use tollgate_schema::ddl;
@@ -120,7 +123,7 @@ impl DataSettings {
         let lakes = config.export.iter().filter(|e| e.is_lake());
         let lakes: String = lakes.map(|e| format!("{:?}", (&e.tables, e.tables_every_ms))).collect();
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
-        let token_key = config.token_key().ok().flatten().map(|key| key.fingerprint());
+        let token_key = settings::token_key(config).ok().flatten().map(|key| key.fingerprint());
         let parts = [
             ("partitions", config.partitions.to_string()),
             (SCHEMAS, ddl::render(registry.declared())),
@@ -134,7 +137,7 @@ impl DataSettings {
             ("security.groups", format!("{:?}", config.security.groups)),
         ];
         let checksums = parts.map(|(name, text)| (name.to_string(), crc32c::crc32c(text.as_bytes())));
-        DataSettings { retention: config.retention(), checksums: checksums.into() }
+        DataSettings { retention: settings::retention(config), checksums: checksums.into() }
     }
 
     /// Returns the names of the settings that differ.

@@ -43,6 +43,7 @@ use crate::{
         executors::{ExecutorStopped, Executors, LocalCopy},
         replication::Replication,
     },
+    settings::replicated::{ReplicatedConfig, UserRoles},
 };
 use accounts::{Accounts, AccountsError, Change, Identity, User};
 use anyhow::{Context, Result, ensure};
@@ -60,10 +61,7 @@ use std::{
     },
     time::Duration,
 };
-use tollgate_config::{
-    Config, UserConfig,
-    replicated::{ReplicatedConfig, UserRoles},
-};
+use tollgate_config::{Config, UserConfig};
 use tollgate_procedures::builtin::{
     accounts::{self as rows, AccountEntry, AccountsChange},
     audit::AuditEvent,

@@ -184,7 +184,7 @@ pub fn error_lines(found: &[Diagnostic]) -> String {
 }
 
 /// Formats an error from parsing `text` on one line. Names a duplicate key, which the TOML parser omits.
-pub fn toml_error_message(text: &str, error: &toml::de::Error) -> String {
+pub(crate) fn toml_error_message(text: &str, error: &toml::de::Error) -> String {
     match (error.message().trim(), error.span().and_then(|span| text.get(span))) {
         ("duplicate key", Some(key)) => {
             format!("duplicate key `{key:.80}`; merge it with the earlier definition")

@@ -6,10 +6,13 @@ use anyhow::Result;
 use std::{sync::Arc, time::Duration};
 use tollgate_analysis::Progress;
 use tollgate_casework::decisions::RulesetFind;
-use tollgate_config::{limits, packs};
-use tollgate_node::calls::{
-    schema_change::{SchemaRejection, run_in_background},
-    system,
+use tollgate_config::limits;
+use tollgate_node::{
+    calls::{
+        schema_change::{SchemaRejection, run_in_background},
+        system,
+    },
+    settings::packs,
 };
 use tollgate_registry::{
     Registry,

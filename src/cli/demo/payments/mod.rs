@@ -34,8 +34,9 @@ use std::{
     time::Duration,
 };
 use tollgate_client::address::HTTP_PORT;
-use tollgate_config::{Config, Listen, packs};
+use tollgate_config::{Config, Listen};
 use tollgate_loadgen::simulate::drive::{self, DriverContext, Rate};
+use tollgate_node::settings::packs;
 use tollgate_registry::Registry;
 use tollgate_rules::bundled::PAYMENTS;
 use tollgate_sys::stop::{self, StopSignal};

@@ -17,7 +17,7 @@ use std::{
     process::ExitCode,
 };
 use tollgate_authoring::scaffold::{self, FileProfile, Generated, PackOptions, Row, Source};
-use tollgate_config::packs;
+use tollgate_node::settings::packs;
 use tollgate_schema::types::Type;
 
 #[derive(Args)]

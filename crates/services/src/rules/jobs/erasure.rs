@@ -11,7 +11,7 @@ use tollgate_analysis::{
     erasure::{self, Erase, EraseFromStreams, ErasureMatches, Exporter},
 };
 use tollgate_cluster::consensus::Consensus;
-use tollgate_node::peers::cluster::Cluster;
+use tollgate_node::{peers::cluster::Cluster, settings};
 use utoipa::ToSchema;
 
 /// Maximum number of search passes. An entity that remains active creates new rows between passes.
@@ -107,7 +107,7 @@ impl Job {
             .service
             .cluster
             .as_deref()
-            .map_or_else(|| self.service.config.retention(), Cluster::retention);
+            .map_or_else(|| settings::retention(&self.service.config), Cluster::retention);
         retention
             .exports
             .into_iter()

@@ -3,13 +3,13 @@
 //! They are replicated through the log, so a single node's file cannot change them and a failover cannot
 //! revert them. Secrets and addresses are excluded because the log is copied to backups.
 
-use crate::{
-    Config, TopicConfig, UserConfig,
-    export::{ExportConfig, ExportFormat, ExportMode},
-};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
+use tollgate_config::{
+    Config, TopicConfig, UserConfig,
+    export::{ExportConfig, ExportFormat, ExportMode},
+};
 use tollgate_engine::expiry::Retention;
 
 /// The settings that all nodes of a cluster share.
@@ -69,7 +69,7 @@ impl DataConfig {
             (user.name.clone(), UserRoles { roles: user.roles.clone(), has_password })
         };
         DataConfig {
-            retention: file.retention(),
+            retention: super::retention(file),
             session_rows: file.sessions.rows,
             four_eyes: file.four_eyes,
             topics: file.kafka.topics.clone(),

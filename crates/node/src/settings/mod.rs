@@ -1,0 +1,66 @@
+//! Converts the configuration, which is plain data, to the types that the node runs on, and loads the files
+//! that it names.
+
+pub mod packs;
+pub mod replicated;
+
+use anyhow::{Context, Result, anyhow, ensure};
+use std::fs;
+use tollgate_config::Config;
+use tollgate_engine::expiry::{ExportRetention, Retention};
+use tollgate_rules::formats::tokens::TokenKey;
+
+const HOUR_US: i64 = 3_600_000_000;
+
+/// Returns the retention limits for streams, stored responses and export backlogs.
+pub fn retention(config: &Config) -> Retention {
+    let mut exports = Vec::new();
+    for export in &config.export {
+        exports.extend(export.streams.iter().map(|stream| ExportRetention {
+            export: export.name.clone(),
+            stream: stream.to_uppercase(),
+            backlog_rows_max: export.backlog_rows_max,
+        }));
+    }
+
+    let stream_rows = if config.limits.stream_rows == 0 { u64::MAX } else { config.limits.stream_rows };
+    let sessions_us = i64::from(config.sessions.keep_hours) * HOUR_US;
+    Retention { stream_rows, sessions_us, exports }
+}
+
+/// Reads the tokenization key. Returns `None` if no key file is configured.
+///
+/// # Errors
+///
+/// Fails if the file is unreadable, is inside `data_dir` or does not contain a valid key.
+pub fn token_key(config: &Config) -> Result<Option<TokenKey>> {
+    if config.token_key_file.as_os_str().is_empty() {
+        return Ok(None);
+    }
+    let prefix = format!("token_key_file: {}", config.token_key_file.display());
+    let unreadable = || format!("{prefix} could not be read");
+    let file = config.token_key_file.canonicalize().with_context(unreadable)?;
+    ensure!(file.is_file(), "{prefix} is not a regular file");
+    ensure!(
+        !config.data_dir.canonicalize().is_ok_and(|data| file.starts_with(data)),
+        "{prefix} is inside data_dir, so any copy of the data would include the key; move it elsewhere"
+    );
+    let key = TokenKey::new(&fs::read(file).with_context(unreadable)?);
+    key.map(Some).map_err(|reason| anyhow!("{prefix}: {reason}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn zero_stream_rows_means_unlimited() {
+        let config = Config::parse("[limits]\nstream_rows = 0").unwrap();
+        assert_eq!(retention(&config).stream_rows, u64::MAX);
+    }
+
+    #[test]
+    fn default_session_limit_matches_the_engine() {
+        assert_eq!(Config::default().sessions.rows, tollgate_engine::limits::SESSIONS_MAX);
+    }
+}
