@@ -408,7 +408,11 @@ impl Threads {
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
         // Only internal calls run until the schemas have been applied.
-        let procedures = registry.without_tables().with_models_of(partitions[0].store());
+        let procedures = registry
+            .without_tables()
+            .with_factory(tollgate_casework::PROCEDURES)
+            .with_factory(tollgate_analysis::PROCEDURES)
+            .with_models_of(partitions[0].store());
         let procedures = Arc::new(SharedRegistry::from(procedures));
         let start_ms = directory.cluster_start_ms;
         let identity = NodeIdentity {

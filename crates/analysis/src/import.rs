@@ -207,7 +207,7 @@ pub fn event_warnings(policy: &Policy, event: &PastEvent<'_>) -> impl Iterator<I
 }
 
 /// Returns the system procedure that imports events.
-pub fn procedure(policies: &Policies) -> Procedure {
+pub(crate) fn procedure(policies: &Policies) -> Procedure {
     let policies = policies.clone();
     Procedure::system_multi(move |tx, call| import(&policies, tx, call))
 }

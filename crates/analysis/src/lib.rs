@@ -41,7 +41,7 @@ use tollgate_procedures::{
     procedure::Procedure,
 };
 use tollgate_rules::{
-    Policy,
+    Policy, ProcedureFactory,
     deploy::deployments::StoredRuleset,
     model::{DecisionId, Ruleset, SystemTables, text_of},
     model_store::{self, ModelSet},
@@ -54,11 +54,17 @@ use tollgate_schema::{
 };
 use tollgate_storage::{ReadSnapshot, RowCow, prefetch_bytes, tier::Direction};
 
-/// Returns the system procedures that erase data.
-pub fn system_procedures() -> [Procedure; 2] {
-    [Procedure::system_multi(erasure::erase), Procedure::system_multi(erasure::erase_from_streams)]
-        .map(Procedure::freeing_space)
-}
+/// The system procedures that import and erase data.
+pub const PROCEDURES: ProcedureFactory = ProcedureFactory {
+    fixed: Vec::new,
+    for_policies: |policies, _event_readers| {
+        vec![
+            import::procedure(policies),
+            Procedure::system_multi(erasure::erase).freeing_space(),
+            Procedure::system_multi(erasure::erase_from_streams).freeing_space(),
+        ]
+    },
+};
 
 /// Progress reporting, throttling and cancellation for long-running work.
 pub trait Progress {

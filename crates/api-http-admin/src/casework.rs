@@ -20,7 +20,6 @@ use tollgate_api_http::{
 };
 use tollgate_casework::{
     links::EntityLinks,
-    masking,
     overview::CaseworkOverview,
     responses::ReviewPage,
     reviews::{ReviewWork, ReviewsList},
@@ -29,7 +28,7 @@ use tollgate_node::{calls::system, security::Caller};
 use tollgate_procedures::system_call::SystemCall;
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
-    Policy, PolicyName,
+    Policy, PolicyName, masking,
     model::ReviewState,
     runtime::{
         labels::{AMBIGUOUS, EventLabel, Label, LabelValue},

@@ -11,14 +11,13 @@ use axum::extract::{Extension, Path, State};
 use serde::Deserialize;
 use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_casework::{
-    comments::{CommentAdd, CommentDelete, CommentThread, CommentsList, Subject, TEXT_BYTES_MAX},
-    masking,
+use tollgate_casework::comments::{
+    CommentAdd, CommentDelete, CommentThread, CommentsList, Subject, TEXT_BYTES_MAX,
 };
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_procedures::system_call::SystemCall;
 use tollgate_registry::privileges::Permission;
-use tollgate_rules::{Policy, model::clip};
+use tollgate_rules::{Policy, masking, model::clip};
 use tollgate_schema::{mask::STARS, suggest::did_you_mean};
 use utoipa::{IntoParams, ToSchema};
 

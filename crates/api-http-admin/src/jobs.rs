@@ -32,9 +32,8 @@ use tollgate_analysis::{
     results::{BacktestResult, PackReport},
 };
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_casework::masking;
 use tollgate_node::security::Caller;
-use tollgate_rules::PolicyName;
+use tollgate_rules::{PolicyName, masking};
 use tollgate_services::rules::jobs::{
     Erasure, ErasureResult, Job, JobEvent, JobProgress, ScheduledRunResult,
 };

@@ -11,7 +11,6 @@ use crate::{
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fmt, sync::Arc};
-use tollgate_casework::masking;
 use tollgate_config::ProxyConfig;
 use tollgate_node::{
     ports::client::ClientIdentity,
@@ -23,7 +22,7 @@ use tollgate_node::{
     },
 };
 use tollgate_protocol::volt::login::PasswordHash;
-use tollgate_rules::model;
+use tollgate_rules::{masking, model};
 use tollgate_schema::mask;
 
 pub const SESSION_COOKIE: &str = "tollgate_session";

@@ -16,7 +16,7 @@ use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_registry::privileges::Permission;
 use tollgate_rules::{
-    Policy,
+    Policy, masking,
     model::{iso, outcome_name},
 };
 use tollgate_sys::clock;
@@ -98,7 +98,7 @@ async fn show(
              /api/v1/decisions/totals"
         )));
     };
-    if activity::shows_personal(registry.mask_context(), reader) {
+    if masking::shows_personal(registry.mask_context(), reader) {
         caller.require(Permission::Personal, "count events by a personal column")?;
         caller.audit_personal_read(reader.table());
     }

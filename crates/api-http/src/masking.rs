@@ -3,10 +3,9 @@
 use crate::{HttpContext, error::ApiError};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use tollgate_casework::masking;
 use tollgate_node::security::Caller;
 use tollgate_registry::Registry;
-use tollgate_rules::Policy;
+use tollgate_rules::{Policy, masking};
 
 /// Masks the personal data in `response` that the caller may not see. `source` names the data in the audit
 /// log.

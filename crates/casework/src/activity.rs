@@ -3,17 +3,18 @@
 //! Custom procedures store neither decisions nor totals, so these totals are counted on demand from the event
 //! table, in steps that hold a partition only briefly.
 
-use crate::{
-    histories::{EventReader, Events},
-    masking::MaskContext,
-};
+use crate::histories::Events;
 use std::collections::BTreeMap;
 use tollgate_procedures::{
     abort::Abort,
     system_call::{message, system_call},
     transaction::Outcome,
 };
-use tollgate_rules::model::{ColumnSource, Policy, PolicyName};
+use tollgate_rules::{
+    event_reader::EventReader,
+    masking::MaskContext,
+    model::{ColumnSource, Policy, PolicyName},
+};
 use tollgate_storage::Timeline;
 
 /// The number of rows that one step reads. It reads more only to finish a timestamp.
@@ -59,14 +60,6 @@ pub fn reader_of(context: MaskContext<'_>, policy: &Policy) -> Option<&'static d
     let reader = *context.event_readers.get(&policy.trigger.procedure)?;
     (policy.trigger.is_custom_procedure && reader.table().eq_ignore_ascii_case(&policy.event.table_name))
         .then_some(reader)
-}
-
-/// Returns whether an event reader exposes a personal column.
-pub fn shows_personal(MaskContext { catalog, .. }: MaskContext<'_>, reader: &dyn EventReader) -> bool {
-    reader.columns_shown().iter().any(|(table, column)| {
-        let table = catalog.find(table).map(|id| catalog.table(id));
-        table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))
-    })
 }
 
 /// Runs one step. Each source gets an equal share of the rows, so the busiest one ends the step's time range.

@@ -52,7 +52,7 @@ pub(crate) const BY_TIME: usize = 0;
 pub const DECISIONS_MAX: usize = 1000;
 
 /// Returns the system procedures that read decisions.
-pub fn procedures() -> Vec<Procedure> {
+pub(crate) fn procedures() -> Vec<Procedure> {
     vec![Procedure::system(find).read_only(), Procedure::system(ruleset).read_only()]
 }
 

@@ -528,7 +528,7 @@ pub fn history(
         ledgers: balances.collect(),
         events: history.events.iter().filter_map(|event| past_event(policy, catalog, event)).collect(),
         before: history.next_page_us.map(exact_time),
-        missing_index: crate::entities::missing_index(policy, catalog, entity).filter(|_| history.is_partial),
+        missing_index: policy.missing_index(catalog, entity).filter(|_| history.is_partial),
     }
 }
 

@@ -1,9 +1,10 @@
 //! Recompiles the pack version that made a decision, against the tables of that time. Explanations use it to
 //! reevaluate the decision, and masking uses it to determine which values its messages expose.
 
-use crate::{explanation, exposure::Exposure};
+use crate::explanation;
 use tollgate_rules::{
-    Policy, compile, deploy::deployments::StoredRuleset, runtime::stored_decision::StoredDecision,
+    Policy, compile, deploy::deployments::StoredRuleset, masking::Exposure,
+    runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::Catalog, ddl};
 

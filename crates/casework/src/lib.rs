@@ -1,5 +1,5 @@
 //! Tools for investigators: decision lookup, explanations, entity histories, linked entities and review
-//! queues, with masking of personal data.
+//! queues.
 //!
 //! The crate performs no I/O and reads no clock.
 
@@ -9,11 +9,9 @@ pub mod comments;
 pub mod decisions;
 pub mod entities;
 pub mod explanation;
-mod exposure;
 mod historical_pack;
 pub mod histories;
 pub mod links;
-pub mod masking;
 pub mod overview;
 pub mod policy_metadata;
 pub mod responses;
@@ -22,24 +20,27 @@ pub mod search;
 pub mod system_views;
 pub mod webhooks;
 
-pub use exposure::Exposure;
 pub use historical_pack::HistoricalPack;
 
 use tollgate_procedures::procedure::Procedure;
-use tollgate_rules::{Policies, with_footprint, with_policies};
+use tollgate_rules::{Policies, ProcedureFactory, event_reader::EventReaders, with_footprint, with_policies};
 
-/// Returns the system procedures that must be rebuilt when the deployed policies change.
-pub fn policy_procedures(policies: &Policies) -> Vec<Procedure> {
+/// The system procedures of this crate.
+pub const PROCEDURES: ProcedureFactory =
+    ProcedureFactory { fixed: fixed_procedures, for_policies: policy_procedures };
+
+fn fixed_procedures() -> Vec<Procedure> {
+    decisions::procedures().into_iter().chain(webhooks::procedures()).collect()
+}
+
+fn policy_procedures(policies: &Policies, event_readers: &EventReaders) -> Vec<Procedure> {
     let mut procedures = vec![
         with_policies(policies, reviews::list).read_only(),
         with_footprint(policies, reviews::update, reviews::footprint),
         Procedure::system_multi(entities::lists::change),
     ];
     procedures.extend(cases::procedures(policies));
+    procedures.extend(search::procedures(policies));
+    procedures.extend(histories::procedures(policies, event_readers.clone()));
     procedures
-}
-
-/// Returns warnings about personal data that a policy would leak, and about entities without an index.
-pub fn warnings(policy: &tollgate_rules::Policy, catalog: &tollgate_schema::catalog::Catalog) -> Vec<String> {
-    masking::warnings(policy, catalog).into_iter().chain(entities::warnings(policy, catalog)).collect()
 }

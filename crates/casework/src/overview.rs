@@ -1,9 +1,12 @@
 //! Lists the policies, review queues, ledgers and lists, for analysts who lack permission to read the rules.
 
-use crate::{masking::MaskContext, policy_metadata::PolicyMetadata};
+use crate::policy_metadata::PolicyMetadata;
 use serde::Serialize;
 use std::collections::BTreeMap;
-use tollgate_rules::model::{LedgerKind, Matching};
+use tollgate_rules::{
+    masking::MaskContext,
+    model::{LedgerKind, Matching},
+};
 use utoipa::ToSchema;
 
 /// The policies, review queues, ledgers and lists that the active packs declare.

@@ -1,9 +1,12 @@
 //! The names and units that a client needs to filter and display a policy's decisions.
 
-use crate::{activity::reader_of, histories::action_of, masking::MaskContext};
+use crate::{activity::reader_of, histories::action_of};
 use serde::Serialize;
 use tollgate_procedures::transaction::Outcome;
-use tollgate_rules::model::{Currency, Policy, outcome_name};
+use tollgate_rules::{
+    masking::MaskContext,
+    model::{Currency, Policy, outcome_name},
+};
 use utoipa::ToSchema;
 
 /// The active version of a policy, without its conditions.

@@ -20,10 +20,6 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
-use tollgate_casework::{
-    histories::{EventReader, EventReaders},
-    masking::MaskContext,
-};
 use tollgate_procedures::{
     builtin, defaults, loaders,
     procedure::Procedure,
@@ -32,8 +28,13 @@ use tollgate_procedures::{
     transaction::{RULES_MAX, RuleEvaluator},
 };
 use tollgate_rules::{
-    CompiledCatalog, PackError, Policies, Policy, compile::pack_schema, deploy::conflicts::Conflict,
-    model_store::ModelSet, runtime::callee::SharedTokenKey,
+    CompiledCatalog, PackError, Policies, Policy, ProcedureFactory,
+    compile::pack_schema,
+    deploy::conflicts::Conflict,
+    event_reader::{EventReader, EventReaders},
+    masking::MaskContext,
+    model_store::ModelSet,
+    runtime::callee::SharedTokenKey,
 };
 use tollgate_schema::{
     catalog::{Catalog, PackDef, ProcedureDecl, TableId},
@@ -207,6 +208,7 @@ pub struct Registry {
     /// Keeps the models of the packs loaded, so that the next schema change can compile them.
     models: ModelSet,
     event_readers: EventReaders,
+    factories: Vec<ProcedureFactory>,
     token_columns: Option<Arc<TokenColumns>>,
     token_key: SharedTokenKey,
     /// Planning errors of SQL procedures, by procedure name. Callers receive these errors.
@@ -232,8 +234,6 @@ impl Registry {
             .chain(crate::drafts::procedures())
             .chain(crate::stored_tests::procedures())
             .chain(crate::stored_models::procedures())
-            .chain(tollgate_casework::decisions::procedures())
-            .chain(tollgate_casework::webhooks::procedures())
             .chain(tollgate_rules::system_procedures());
         let system_procedures = system_procedures.map(Procedure::bounded);
         for procedure in system_procedures.chain(tasks::procedures(&registry.tasks)) {
@@ -266,6 +266,7 @@ impl Registry {
             policies: Policies::default(),
             models: ModelSet::default(),
             event_readers: EventReaders::new(),
+            factories: Vec::new(),
             token_columns: None,
             token_key: SharedTokenKey::default(),
             sql_errors: FxHashMap::default(),
@@ -457,6 +458,17 @@ impl Registry {
         next
     }
 
+    /// Adds the system procedures of a crate that this one does not depend on. A node does this for the
+    /// registry that it is started with, so applications do not need to.
+    pub fn with_factory(mut self, factory: ProcedureFactory) -> Registry {
+        for procedure in (factory.fixed)() {
+            self.push(Arc::new(procedure.bounded()), Origin::Schema(0), None);
+        }
+
+        self.factories.push(factory);
+        self
+    }
+
     /// Loads the models of the recovered partition 0, so that no transaction has to parse them.
     pub fn with_models_of(self, store: &Store) -> Registry {
         Registry { models: crate::stored_models::load(store), ..self }
@@ -466,6 +478,7 @@ impl Registry {
         let mut next = Registry::empty(catalog);
         next.token_key = self.token_key.clone();
         next.event_readers = self.event_readers.clone();
+        next.factories = self.factories.clone();
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
         next.defers_derived_tables = self.defers_derived_tables.clone();
@@ -557,13 +570,12 @@ impl Registry {
         self.policies = catalog.policies();
         self.models = catalog.models().clone();
         self.token_columns = tollgate_rules::formats::tokens::columns(&self.policies, catalog);
-        let histories = tollgate_casework::histories::procedures(&self.policies, self.event_readers.clone());
-        let of_policies = tollgate_rules::policy_procedures(&self.policies)
-            .into_iter()
-            .chain(tollgate_casework::search::procedures(&self.policies))
-            .chain(tollgate_casework::policy_procedures(&self.policies));
-        let of_policies = of_policies.chain([tollgate_analysis::import::procedure(&self.policies)]);
-        for procedure in of_policies.chain(tollgate_analysis::system_procedures()).chain(histories) {
+
+        let mut system_procedures = tollgate_rules::policy_procedures(&self.policies);
+        for factory in &self.factories {
+            system_procedures.extend((factory.for_policies)(&self.policies, &self.event_readers));
+        }
+        for procedure in system_procedures {
             procedures.insert(procedure.name.clone(), (Arc::new(procedure.bounded()), Origin::Pack, None));
         }
         procedures

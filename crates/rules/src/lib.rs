@@ -6,6 +6,8 @@
 //! - [`model_store`]: the files of machine learning models, by content hash.
 //! - [`formats`]: decoding of events and encoding of responses.
 //! - [`runtime`]: evaluation of an event, and the transaction that commits the decision.
+//! - [`event_reader`]: access to the events of custom procedures.
+//! - [`masking`]: the outputs that derive from personal data, and their removal from responses.
 //! - [`mod@compile`]: the compiler from pack files to policies.
 //! - [`deploy`]: deployment checks and history.
 //!
@@ -14,7 +16,9 @@
 pub mod bundled;
 pub mod compile;
 pub mod deploy;
+pub mod event_reader;
 pub mod formats;
+pub mod masking;
 pub mod model;
 pub mod model_store;
 pub mod runtime;
@@ -33,4 +37,6 @@ pub use compile::{
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use model_store::{file_bytes, model_text};
 pub use runtime::retention::DecisionRetention;
-pub use system_procedures::{policy_procedures, system_procedures, with_footprint, with_policies};
+pub use system_procedures::{
+    ProcedureFactory, policy_procedures, system_procedures, with_footprint, with_policies,
+};

@@ -2,6 +2,7 @@
 
 use crate::{
     deploy::deployments,
+    event_reader::EventReaders,
     model::Policies,
     runtime::{backfill, labels, ledgers, lists, routing::key_footprint, schedules, suppression, timers},
 };
@@ -9,6 +10,16 @@ use tollgate_procedures::{
     Footprint, abort::Abort, procedure::Procedure, system_call::SystemCall, transaction::MultiTx,
 };
 use tollgate_schema::ring::Ring;
+
+/// The constructors of a crate's system procedures. They let a registry bind procedures without depending on
+/// the crate that defines them.
+#[derive(Clone, Copy)]
+pub struct ProcedureFactory {
+    /// Returns the procedures that are built once, and are available before the catalog is loaded.
+    pub fixed: fn() -> Vec<Procedure>,
+    /// Returns the procedures that are rebuilt whenever the catalog, and with it the policies, may change.
+    pub for_policies: fn(&Policies, &EventReaders) -> Vec<Procedure>,
+}
 
 /// Returns the system procedures for lists and deployments.
 pub fn system_procedures() -> Vec<Procedure> {

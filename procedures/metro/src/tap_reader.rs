@@ -6,8 +6,8 @@ use crate::{
     validate_entry::{Check, PAY_PER_RIDE},
 };
 use serde_json::json;
-use tollgate_casework::histories::{EventReader, EventRecord};
 use tollgate_procedures::transaction::Outcome;
+use tollgate_rules::event_reader::{EventReader, EventRecord};
 use tollgate_schema::{
     row::RowRef,
     value::{Value, timestamp::date_of},

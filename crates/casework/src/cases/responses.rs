@@ -2,13 +2,13 @@
 
 use crate::{
     explanation::numeric,
-    exposure::PersonalNames,
     responses::{Numeric, Review},
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_procedures::system_call::message;
 use tollgate_rules::{
+    masking::PersonalNames,
     model::{Currency, Policy, hex, iso, json_message},
     runtime::cases::Case,
 };

@@ -5,9 +5,12 @@ pub mod lists;
 pub mod timeline;
 pub mod totals;
 
-use crate::{exposure::PersonalNames, histories::EntityScan};
+use crate::histories::EntityScan;
 use std::{collections::BTreeSet, sync::Arc};
-use tollgate_rules::model::{EntityPath, HistoryPath, Policies, Policy};
+use tollgate_rules::{
+    masking::PersonalNames,
+    model::{EntityPath, Policies, Policy},
+};
 use tollgate_schema::catalog::Catalog;
 
 /// One policy's declaration of an entity type, as one user may see it.
@@ -42,7 +45,7 @@ impl EntitySource {
                 sources.push(EntitySource {
                     policy: policy.clone(),
                     entity,
-                    missing_index: missing_index(policy, catalog, entity),
+                    missing_index: policy.missing_index(catalog, entity),
                     is_visible,
                     reveals_personal: may_see_personal && parts.contains(&true),
                     has_amounts,
@@ -94,35 +97,4 @@ impl EntitySource {
 pub fn distinct_events(sources: &[EntitySource]) -> Vec<&EntitySource> {
     let mut seen = BTreeSet::new();
     sources.iter().filter(|source| seen.insert((source.name(), source.events()))).collect()
-}
-
-/// Returns the access path to an entity's rows in the policy's event table, if they are indexed.
-pub(crate) fn event_path(policy: &Policy, catalog: &Catalog, entity: usize) -> Option<HistoryPath> {
-    let event = &policy.event;
-    let key = event.column_of(policy.sources.entities.get(entity)?.value)?;
-    HistoryPath::find(catalog.table(event.table), event.table, key, event.column_of(event.time)?)
-}
-
-/// Returns the statement that indexes an entity's events, or `None` if they are indexed.
-pub fn missing_index(policy: &Policy, catalog: &Catalog, entity: usize) -> Option<String> {
-    let (event, path) = (&policy.event, &policy.sources.entities[entity]);
-    event_path(policy, catalog, entity).is_none().then(|| {
-        let (table, key, time) =
-            (event.table_name.to_lowercase(), &event.names[path.value], &event.names[event.time]);
-        format!("CREATE INDEX {table}_of_{} ON {table} ({key}, {time});", path.name)
-    })
-}
-
-/// Returns a warning for each entity without an index that rules do not use. Its only purpose is then
-/// investigation, which needs the index.
-pub fn warnings(policy: &Policy, catalog: &Catalog) -> Vec<String> {
-    let unused = policy.sources.entities.iter().enumerate().skip(1).filter(|(entity, path)| {
-        let is_read = policy.with_follow_ups().any(|rules| rules.logic.program.reads_entity(*entity));
-        policy.stores_decisions() && path.row.is_none() && path.ledgers.is_empty() && !is_read
-    });
-    let warning = |(entity, path): (usize, &EntityPath)| {
-        let index = missing_index(policy, catalog, entity)?;
-        Some(format!("entity {} has no index, so lookups can miss its older events; add {index}", path.name))
-    };
-    unused.filter_map(warning).collect()
 }

@@ -3,10 +3,7 @@
 use super::{Events, PastEvent, action_of, outcome_bits};
 use crate::{
     decisions::{BY_TIME, DECISIONS_MAX},
-    entities::{
-        event_path,
-        totals::{EntityTotals, EventFacts},
-    },
+    entities::totals::{EntityTotals, EventFacts},
     links::SCAN_ROWS_MAX,
 };
 use serde::{Deserialize, Serialize};
@@ -104,12 +101,12 @@ impl Events<'_> {
     }
 
     fn timeline<'k>(&'k self, entity: usize, key: &'k Value) -> Option<Timeline<'k>> {
-        let path = event_path(self.policy, self.store.catalog(), entity)?;
+        let path = self.policy.event_path(self.store.catalog(), entity)?;
         Some(Timeline { stores: self.stores, table: path.table, index: path.index, key })
     }
 
     fn is_indexed(&self, entity: usize) -> bool {
-        event_path(self.policy, self.store.catalog(), entity).is_some()
+        self.policy.event_path(self.store.catalog(), entity).is_some()
     }
 
     /// Returns whether an entity has no index and its table is too large to scan.

@@ -5,10 +5,11 @@ use super::{
     merge::{Hit, Matches, Position, Probe},
     partition::LOOKUP_WORK,
 };
-use crate::histories::{EventReader, Events, action_of};
+use crate::histories::{Events, action_of};
 use std::collections::BinaryHeap;
 use tollgate_procedures::{abort::Abort, system_call::system_call, transaction::Outcome};
 use tollgate_rules::{
+    event_reader::EventReader,
     model::{ColumnSource, PolicyName, decision_id},
     runtime::stored_decision::DecisionOutline,
 };

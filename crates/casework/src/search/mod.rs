@@ -23,7 +23,7 @@ use tollgate_procedures::{abort::Abort, procedure::Procedure, system_call::Syste
 use tollgate_rules::Policies;
 
 /// Returns the system procedures that index, search and count stored decisions.
-pub fn procedures(policies: &Policies) -> [Procedure; 3] {
+pub(crate) fn procedures(policies: &Policies) -> [Procedure; 3] {
     [
         procedure(policies, indexer::step),
         procedure(policies, scan::search).read_only(),

@@ -6,13 +6,14 @@
 mod decision;
 mod scans;
 
-use crate::exposure::PersonalNames;
 use rustc_hash::FxHashMap;
 use std::{
     fmt,
     sync::{Arc, OnceLock},
 };
-use tollgate_rules::{Policies, Policy, deploy::versions::Versions, model::SystemTables};
+use tollgate_rules::{
+    Policies, Policy, deploy::versions::Versions, masking::PersonalNames, model::SystemTables,
+};
 use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_sql::{
     ErrorKind, SqlError,

@@ -90,7 +90,7 @@ system_call! {
 }
 
 /// Returns the system procedures of this module.
-pub fn procedures() -> Vec<Procedure> {
+pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system_multi(list).read_only(),
         Procedure::system_multi(save),

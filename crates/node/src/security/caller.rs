@@ -17,15 +17,16 @@ use std::{
     net::SocketAddr,
     sync::{Arc, atomic::Ordering},
 };
-use tollgate_casework::masking;
-use tollgate_casework::masking::has_personal_features;
 use tollgate_procedures::builtin::audit::AuditEvent;
 use tollgate_registry::{
     Registry,
     privileges::{Permission, Privileges},
     registry::ProcedureId,
 };
-use tollgate_rules::Policy;
+use tollgate_rules::{
+    Policy,
+    masking::{self, has_personal_features},
+};
 use tollgate_schema::{
     catalog::{Catalog, TableId},
     codec::ParamReader,

@@ -38,7 +38,7 @@ fn check_deployment(
             let compiled = after.packs().find(|(known, _)| known.name == pack.name);
             let compiled = compiled.expect("the change adds the pack").1.as_ref().map_err(Vec::clone)?;
             let mut found = compiled.warnings.clone();
-            found.extend(lints::find(after, pack, &compiled.policies, tollgate_casework::warnings));
+            found.extend(lints::find(after, pack, &compiled.policies));
             Ok((registry.bind(after.clone()), found))
         }
         Err(SchemaChangeError::Registry(RegistryError::Pack(PackError::Invalid { found, .. }))) => Err(found),

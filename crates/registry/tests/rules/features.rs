@@ -2,9 +2,9 @@
 
 use super::operations::Harness;
 use serde_json::{Value as Json, json};
-use tollgate_casework::{explanation, masking};
+use tollgate_casework::explanation;
 use tollgate_registry::{Registry, pack_tests, registry::check_pack};
-use tollgate_rules::runtime::stored_decision::StoredDecision;
+use tollgate_rules::{masking, runtime::stored_decision::StoredDecision};
 use tollgate_schema::{catalog::PackDef, value::Value};
 
 const SCHEMA: &str = "CREATE TABLE pays (user_id BIGINT NOT NULL, id BIGINT, cents BIGINT, shop_id BIGINT,

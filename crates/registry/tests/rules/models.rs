@@ -4,12 +4,12 @@ use expect_test::expect;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeMap, path::Path};
-use tollgate_casework::{explanation, masking};
+use tollgate_casework::explanation;
 use tollgate_registry::{Registry, registry::check_pack, testing::Database};
 use tollgate_rules::{
     compile::{costs, pack_schema},
     deploy::deployments::StoredRuleset,
-    model_text,
+    masking, model_text,
     runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::PackDef, ddl, value::Value};

@@ -73,7 +73,10 @@ pub(super) struct Harness(pub(super) Database);
 
 impl Harness {
     pub(super) fn new(pack: &PackDef) -> Harness {
-        let mut harness = Harness(Database::new(Registry::new()));
+        let registry = Registry::new()
+            .with_factory(tollgate_casework::PROCEDURES)
+            .with_factory(tollgate_analysis::PROCEDURES);
+        let mut harness = Harness(Database::new(registry));
         harness.deploy(pack);
         harness
     }

@@ -4,6 +4,7 @@
 //! - unreachable levels and misspelled actions;
 //! - columns, labels and streams that are never written;
 //! - windows longer than the event retention period;
+//! - leaks of personal data, and entities without an index;
 //! - implausible operands.
 //!
 //! They run when rules are checked, but not at startup or when a table is added.
@@ -14,6 +15,7 @@ use crate::{
         definition::{LevelDefinition, PolicyDefinition},
         diagnostic::{Diagnostic, Diagnostics},
     },
+    masking,
     model::{ColumnSource, OutputField, Policy, SCORE_MAX, is_token},
 };
 use std::{
@@ -41,13 +43,7 @@ const ACTIONS_MAX: usize = 100;
 type SourceLocation<'a> = (&'a str, &'a str, usize);
 
 /// Returns the lint warnings for a pack. `policies` is the result of compiling it against `catalog`.
-/// `privacy_lints` returns the warnings about personal data that a policy would leak.
-pub fn find<W: IntoIterator<Item = String>>(
-    catalog: &Catalog,
-    pack: &PackDef,
-    policies: &[Arc<Policy>],
-    privacy_lints: fn(&Policy, &Catalog) -> W,
-) -> Vec<Diagnostic> {
+pub fn find(catalog: &Catalog, pack: &PackDef, policies: &[Arc<Policy>]) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for (file, text, definition) in compile::definitions_of(pack) {
         let name = &definition.policy;
@@ -60,10 +56,12 @@ pub fn find<W: IntoIterator<Item = String>>(
             for (action, message) in lint_spelling(policy, &definition) {
                 warn((file, text, text.find(action).unwrap_or(name.span().start)), message);
             }
-            let privacy_warnings = privacy_lints(policy, catalog).into_iter();
-            for message in
-                privacy_warnings.chain(lint_events(catalog, policy, policies)).chain(lint_points(policy))
-            {
+            let policy_warnings = masking::warnings(policy, catalog)
+                .into_iter()
+                .chain(lint_entities(policy, catalog))
+                .chain(lint_events(catalog, policy, policies))
+                .chain(lint_points(policy));
+            for message in policy_warnings {
                 warn((file, text, name.span().start), message);
             }
             let level_warnings =
@@ -98,6 +96,26 @@ pub fn find<W: IntoIterator<Item = String>>(
         }
     }
     found
+}
+
+/// Returns a warning for each entity without an index that rules do not use. Its only purpose is then
+/// investigation, which needs the index.
+fn lint_entities(policy: &Policy, catalog: &Catalog) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for (entity, path) in policy.sources.entities.iter().enumerate().skip(1) {
+        let is_read = policy.with_follow_ups().any(|rules| rules.logic.program.reads_entity(entity));
+        let is_unused =
+            policy.stores_decisions() && path.row.is_none() && path.ledgers.is_empty() && !is_read;
+
+        if is_unused && let Some(index) = policy.missing_index(catalog, entity) {
+            let name = &path.name;
+            warnings.push(format!(
+                "entity {name} has no index, so lookups can miss its older events; add {index}"
+            ));
+        }
+    }
+
+    warnings
 }
 
 /// Returns the source location of each rule, in policy order (decision table rows first).

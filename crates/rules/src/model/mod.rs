@@ -6,6 +6,7 @@ mod computed_inputs;
 mod counters;
 mod currency;
 mod dialect;
+mod entity_index;
 mod evaluation;
 mod event;
 mod event_time;

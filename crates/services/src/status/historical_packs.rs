@@ -5,14 +5,16 @@
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_casework::{Exposure, HistoricalPack, decisions::RulesetFind};
+use tollgate_casework::{HistoricalPack, decisions::RulesetFind};
 use tollgate_node::calls::{
     CallError, models,
     router::CallRouter,
     schema_change::{SchemaRejection, run_in_background},
     system,
 };
-use tollgate_rules::{deploy::deployments::StoredRuleset, model::Ruleset, model_store::ModelSet};
+use tollgate_rules::{
+    deploy::deployments::StoredRuleset, masking::Exposure, model::Ruleset, model_store::ModelSet,
+};
 use tollgate_schema::ddl;
 
 /// Maximum number of cached rulesets. A full cache is cleared entirely, so the limit is higher than the

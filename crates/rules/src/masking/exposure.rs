@@ -1,8 +1,8 @@
 //! Tracks which outputs of a policy derive from `PERSONAL` columns. The analysis uses only names, so it is
 //! small and immutable and can be cached for every historical ruleset.
 
+use crate::model::{ColumnSource, OutputField, Policy, Ruleset, words};
 use std::collections::BTreeSet;
-use tollgate_rules::model::{ColumnSource, OutputField, Policy, Ruleset, words};
 use tollgate_schema::catalog::{Catalog, TableDef, TableId};
 
 /// A set of lowercase names.
@@ -34,20 +34,20 @@ pub struct Exposure {
 
 /// The personal parts of a policy's responses.
 #[derive(Default)]
-pub(crate) struct PersonalNames {
+pub struct PersonalNames {
     /// The personal columns and the definitions that depend on them.
     names: Names,
     /// Whether every name is treated as personal.
     masks_all: bool,
     /// The entities with personal keys.
-    pub(crate) entities: Vec<String>,
-    pub(crate) has_personal_id: bool,
+    pub entities: Vec<String>,
+    pub has_personal_id: bool,
     /// Whether decision IDs are personal. For a custom procedure, they contain the first entity's key.
-    pub(crate) has_personal_decision_id: bool,
-    pub(crate) has_personal_money: bool,
+    pub has_personal_decision_id: bool,
+    pub has_personal_money: bool,
     /// Whether any reason includes a personal value.
-    pub(crate) has_personal_reason: bool,
-    pub(crate) has_personal_severity: bool,
+    pub has_personal_reason: bool,
+    pub has_personal_severity: bool,
 }
 
 /// Returns the tables that a policy or its delayed rules read. The policy must have been compiled against
@@ -68,7 +68,7 @@ pub(crate) fn tables_of<'a>(
 
 impl Exposure {
     /// Analyzes a policy that was compiled against `catalog`.
-    pub(crate) fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
+    pub fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
         let (event, program) = (&policy.event, &policy.logic.program);
         let columns = |table: &TableDef| {
             Vec::from_iter(table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)))
@@ -150,7 +150,7 @@ impl Exposure {
 
 impl PersonalNames {
     /// Returns the personal names of an active policy.
-    pub(crate) fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
+    pub fn of(policy: &Policy, catalog: &Catalog) -> PersonalNames {
         Exposure::of(policy, catalog).personal_names(catalog)
     }
 
@@ -182,7 +182,7 @@ impl PersonalNames {
     }
 
     /// Returns whether an expression contains a personal name.
-    pub(crate) fn occurs_in(&self, expression: &str) -> bool {
+    pub fn occurs_in(&self, expression: &str) -> bool {
         self.masks_all
             || !self.names.is_empty() && lower_case_words(expression).any(|name| self.names.contains(&name))
     }

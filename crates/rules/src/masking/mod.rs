@@ -3,17 +3,19 @@
 //! Masking operates on the JSON of decisions, explanations, histories, and ledger and list entries. Each
 //! decision is masked according to the [`Exposure`] of the ruleset that made it.
 
+mod exposure;
+
+pub use exposure::{Exposure, PersonalNames};
+
 use crate::{
-    exposure::{Exposure, PersonalNames, tables_of},
-    histories::EventReaders,
-};
-use serde_json::{Map, Value as Json};
-use std::{collections::BTreeSet, rc::Rc, sync::Arc};
-use tollgate_rules::{
     Policies,
+    event_reader::{EventReader, EventReaders},
     model::{ColumnSource, OutputField, Policy, Ruleset},
     runtime::lists,
 };
+use exposure::tables_of;
+use serde_json::{Map, Value as Json};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc};
 use tollgate_schema::{
     catalog::{Catalog, TableDef},
     mask::{self, STARS},
@@ -24,7 +26,7 @@ fn has_personal_column(table: &TableDef) -> bool {
 }
 
 /// Returns warnings about personal data that a policy would leak.
-pub fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
+pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     let event = catalog.find(&policy.event.table_name).map(|table| (table, &policy.event.column_sources));
     let decision_outputs = event
         .into_iter()
@@ -132,6 +134,14 @@ pub fn reads_personal(policy: &Policy, catalog: &Catalog) -> bool {
 pub fn has_personal_key_or_id(policy: &Policy, catalog: &Catalog) -> bool {
     let personal = PersonalNames::of(policy, catalog);
     personal.has_personal_id || !personal.entities.is_empty()
+}
+
+/// Returns whether an event reader exposes a personal column.
+pub fn shows_personal(MaskContext { catalog, .. }: MaskContext<'_>, reader: &dyn EventReader) -> bool {
+    reader.columns_shown().iter().any(|(table, column)| {
+        let table = catalog.find(table).map(|id| catalog.table(id));
+        table.is_some_and(|table| table.column(column).is_some_and(|at| table.columns[at].personal))
+    })
 }
 
 /// Returns the inactive rulesets that a response refers to, with their pack names, in order of appearance.
@@ -290,7 +300,7 @@ impl<'a> Masker<'a> {
     fn has_personal_records(&self, pack: &str, policy: &str) -> bool {
         let MaskContext { policies, event_readers, .. } = self.context;
         let reader = policies.get(pack, policy).and_then(|it| event_readers.get(&it.trigger.procedure));
-        reader.is_some_and(|reader| crate::activity::shows_personal(self.context, *reader))
+        reader.is_some_and(|reader| shows_personal(self.context, *reader))
     }
 
     fn member(&mut self, name: &str, member: &mut Json, scope: &Rc<Scope>, parent: &Scope) {
