@@ -5,6 +5,7 @@
 
 mod architecture;
 mod book;
+mod dependencies;
 mod documents;
 mod text;
 
