@@ -13,10 +13,8 @@ use crate::activity::{self, ActivityCount};
 use crate::decisions::{DECISIONS_MAX, EncodedRow, decisions_in_range};
 use crate::search::{self, EventSearch};
 use bytes::Bytes;
-use serde_json::Value as Json;
 use std::{
     cell::{Cell, OnceCell},
-    collections::BTreeMap,
     ptr,
     sync::Arc,
 };
