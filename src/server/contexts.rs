@@ -98,7 +98,6 @@ pub(super) fn http(core: &Core, services: &Services) -> Arc<HttpContext> {
         schemas: services.schemas.clone(),
         sql: services.sql.clone(),
         rules: services.rules.clone(),
-        webhooks: services.webhooks.clone(),
         historical_exposures: HistoricalExposures::default(),
     })
 }

@@ -53,7 +53,10 @@ pub fn add_routes(table: &mut RouteTable, context: &Arc<HttpContext>, admin: &Ar
     table.add(context, session::routes());
     table.add(context, accounts::routes());
     table.add(context, api_keys::routes());
-    table.add(context, webhooks::routes());
+    table.add(
+        &webhooks::WebhookContext { http: context.clone(), webhooks: admin.webhooks.clone() },
+        webhooks::routes(),
+    );
     table.add(&jobs::JobState::new(context.clone()), jobs::routes());
 
     table.add(admin, exports::routes());

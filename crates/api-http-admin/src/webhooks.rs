@@ -19,19 +19,26 @@ use tollgate_casework::webhooks::{
     payload::EventType,
     queue::{DeliveryState, WebhookQueue},
 };
-use tollgate_export::webhooks::{new_secret, parse_url, send_test};
+use tollgate_export::webhooks::{WebhookService, new_secret, parse_url, send_test};
 use tollgate_node::{calls::system, security::Caller};
 use tollgate_rules::model::iso;
 use tollgate_sys::clock;
 use utoipa::{IntoParams, ToSchema};
 
-type AppState = State<Arc<HttpContext>>;
+/// The components behind the webhook endpoints.
+#[derive(Clone)]
+pub(crate) struct WebhookContext {
+    pub(crate) http: Arc<HttpContext>,
+    pub(crate) webhooks: Arc<WebhookService>,
+}
+
+type AppState = State<WebhookContext>;
 type SecretResponse = ([(HeaderName, &'static str); 1], Json<WebhookWithSecret>);
 
 const PAGE_MAX: u32 = 100;
 const OVERLAP_HOURS_MAX: u32 = 168;
 
-pub(crate) fn routes() -> Routes {
+pub(crate) fn routes() -> Routes<WebhookContext> {
     // Changes are declared as `Read` because the handlers audit them with their destinations.
     vec![
         route!(list, Read(Admin), Leader, Retry),
@@ -131,13 +138,13 @@ fn unknown(name: &str) -> ApiError {
     ApiError::not_found(format!("webhook {name:.64} does not exist"))
 }
 
-async fn find(context: &HttpContext, name: &str) -> Result<WebhookStatus, ApiError> {
+async fn find(context: &WebhookContext, name: &str) -> Result<WebhookStatus, ApiError> {
     context.webhooks.list().await?.into_iter().find(|it| it.webhook.name == name).ok_or_else(|| unknown(name))
 }
 
 /// Validates, audits and applies a change.
 async fn save(
-    context: &HttpContext,
+    context: &WebhookContext,
     caller: &Caller,
     verb: &str,
     mut call: WebhookSave,
@@ -200,7 +207,7 @@ async fn create(
         return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
     }
     // A leader of the previous release would not publish anything.
-    context.require_upgrade_complete("create a webhook")?;
+    context.http.require_upgrade_complete("create a webhook")?;
     let (events, secret) = (events.or(Some(EventType::ALL.into())), Some(new_secret()));
     let call = WebhookSave { name, is_new: true, url: Some(url), events, secret, ..WebhookSave::default() };
     Ok(with_secret(save(&context, &caller, "created", call).await?))
@@ -364,7 +371,7 @@ async fn messages(
     caller.audit_personal_read(format_args!("messages of webhook {name}"));
     let states = filter.state.map_or(DeliveryState::ALL.into(), |state| vec![state]);
     let call = WebhookQueue { name, states, offset: filter.offset.unwrap_or(0), limit: PAGE_MAX + 1 };
-    let found = system::call_on_executor(&context.router, None, call).await?;
+    let found = system::call_on_executor(&context.http.router, None, call).await?;
     let has_more = found.len() > PAGE_MAX as usize;
     let messages = found.into_iter().take(PAGE_MAX as usize).map(|it| UndeliveredMessage {
         id: it.id,

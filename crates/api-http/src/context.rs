@@ -4,7 +4,6 @@ use crate::error::ApiError;
 use axum::http::StatusCode;
 use std::sync::Arc;
 use tollgate_config::Config;
-use tollgate_export::webhooks::WebhookService;
 use tollgate_node::{
     calls::{latency::Latency, router::CallRouter},
     peers::cluster::Cluster,
@@ -36,7 +35,6 @@ pub struct HttpContext {
     pub schemas: Arc<Schemas>,
     pub sql: Arc<SqlService>,
     pub rules: Arc<RulesService>,
-    pub webhooks: Arc<WebhookService>,
     pub historical_exposures: HistoricalExposures,
 }
 

@@ -9,7 +9,13 @@ const FORBIDDEN: &[(&[&str], &[&str])] = &[
     (&["tollgate-engine", "tollgate-node", "tollgate-registry"], &["tollgate-analysis", "tollgate-casework"]),
     (&["tollgate-lsm"], &["tollgate-cluster"]),
     (
-        &["tollgate-api-kafka", "tollgate-api-postgres", "tollgate-api-volt", "tollgate-services"],
+        &[
+            "tollgate-api-http",
+            "tollgate-api-kafka",
+            "tollgate-api-postgres",
+            "tollgate-api-volt",
+            "tollgate-services",
+        ],
         &["object_store", "rdkafka"],
     ),
 ];
