@@ -20,8 +20,7 @@ use std::{
     net::TcpStream,
     path::{Path, PathBuf},
 };
-use tollgate_cel::span_us;
-use tollgate_schema::value::timestamp::parse_timestamp;
+use tollgate_schema::{duration, value::timestamp::parse_timestamp};
 
 const EXPECTED: &str = include_str!("../../tests/rules/card_payments.toml");
 
@@ -106,7 +105,7 @@ fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> a
     );
     node.deploy(&pack)?;
     node.rules(&["shadow"], &pack)?;
-    let labels_after_us = span_us(&expected.labels_after).map_err(anyhow::Error::msg)?;
+    let labels_after_us = duration::parse_us(&expected.labels_after)?;
     let style =
         ProgressStyle::with_template("labels after {msg}  {bar:40} {percent:>3} %  {per_sec}  {eta} left");
     let bar = ProgressBar::new(payments.len() as u64).with_style(style?);

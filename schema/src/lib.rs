@@ -13,6 +13,7 @@ pub mod catalog;
 pub mod codec;
 pub mod ddl;
 pub mod derived;
+pub mod duration;
 pub mod expression;
 pub mod fingerprint;
 pub mod lexer;

@@ -3,7 +3,6 @@
 use super::{
     node::NodeUrl,
     output::{bytes_text, print_line},
-    time,
 };
 use anyhow::Result;
 use clap::Args;
@@ -17,6 +16,7 @@ use tollgate_backup::{
 };
 use tollgate_client::http;
 use tollgate_config::{S3Config, StorageLocation};
+use tollgate_schema::duration;
 use tollgate_sys::clock;
 
 /// Back up a running node to a directory or object store
@@ -29,7 +29,7 @@ pub(super) struct Backup {
     destination: Destination,
     /// Retain older backups for this long, such as 12h or 7d, for point-in-time recovery with `restore
     /// --until` [default: the previous backup's setting, or no retention]
-    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     keep: Option<Duration>,
     /// Back up even if the cluster has no leader; acknowledged transactions may be missing
     #[arg(long)]

@@ -286,6 +286,20 @@ mod tests {
     }
 
     #[test]
+    fn durations_can_have_several_units() {
+        for command in [
+            "rules edit-list blocked ann --for",
+            "rules suppress pack.policy ann --for",
+            "rules label pack.policy a.csv --label-delay",
+            "backup copies --keep",
+            "cluster drain --wait",
+        ] {
+            let line = format!("tollgate {command} 1h30m");
+            assert!(Cli::try_parse_from(line.split(' ')).is_ok(), "{line}");
+        }
+    }
+
+    #[test]
     fn invalid_arguments_are_usage_errors() {
         for invalid in [
             &["tollgate"][..],

@@ -9,8 +9,11 @@ use axum::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use tollgate_node::security::Caller;
 use tollgate_procedures::transaction::Outcome;
-use tollgate_rules::{model::outcome_name, parse_duration_us};
-use tollgate_schema::value::timestamp::parse_iso8601;
+use tollgate_rules::model::outcome_name;
+use tollgate_schema::{
+    duration::{self, DurationError},
+    value::timestamp::parse_iso8601,
+};
 
 /// A JSON request body. An empty body is treated as `{}`. Errors include the path of the invalid field.
 pub struct JsonBody<T>(pub T);
@@ -115,10 +118,10 @@ pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
 pub struct DurationArg(pub i64);
 
 impl TryFrom<String> for DurationArg {
-    type Error = String;
+    type Error = DurationError;
 
-    fn try_from(text: String) -> Result<DurationArg, String> {
-        parse_duration_us(&text).map(DurationArg)
+    fn try_from(text: String) -> Result<DurationArg, DurationError> {
+        duration::parse_us(&text).map(DurationArg)
     }
 }
 

@@ -3,7 +3,6 @@
 
 use crate::{
     code::{Aggregate, Code, ColumnLocation, LEVELS_MAX, Node, NodeId, Reducer, reachable},
-    durations,
     evaluate::{NoValue, Scope},
     inputs::NoInputs,
     program::Program,
@@ -13,7 +12,7 @@ use crate::{
 };
 use rustc_hash::FxHashSet;
 use std::collections::BTreeSet;
-use tollgate_schema::catalog::TableDef;
+use tollgate_schema::{catalog::TableDef, duration};
 
 /// A column of a history table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -274,7 +273,7 @@ fn no_value_reason(code: &Code, id: NodeId) -> Option<String> {
     Some(match (node, no_value) {
         (_, NoValue::Overflow) => "numeric overflow".to_string(),
         (Node::Call(Function::DurationOfText, text), _) => {
-            durations::parse(&code.constant(text[0])?.to_string()).err()?
+            duration::parse_signed_us(&code.constant(text[0])?.to_string()).err()?.to_string()
         }
         (Node::Call(function, _), _) => {
             let signature = SIGNATURES.iter().find(|signature| signature.function == *function)?;

@@ -1,13 +1,12 @@
 //! Scalar types and values of the rule language, with their ordering and formatting.
 
-use crate::durations;
 use std::{
     borrow::Cow,
     cmp::Ordering,
     fmt::{self, Write as _},
 };
 use tollgate_schema::{
-    timestamp,
+    duration, timestamp,
     types::Type,
     value::{Decimal, NULL_FLOAT, Value, compare},
 };
@@ -170,7 +169,7 @@ impl fmt::Display for Scalar<'_> {
             Scalar::Text(text) => f.write_str(text),
             Scalar::Binary(bytes) => bytes.iter().try_for_each(|byte| write!(f, "{byte:02X}")),
             Scalar::Time(micros) => f.write_str(trim_zeros(&timestamp::Display(*micros).to_string())),
-            Scalar::Duration(micros) => durations::write(*micros, f),
+            Scalar::Duration(micros) => duration::write(*micros, f),
         }
     }
 }

@@ -1,11 +1,11 @@
 //! Shortest travel times between stations, computed from a CSV file of hops between adjacent stations.
 //! Departure times are not modeled.
 
-use crate::{csv_file, durations};
+use crate::csv_file;
 use ring::digest::{SHA256, digest};
 use rustc_hash::FxHashMap;
 use std::{cmp::Reverse, collections::BinaryHeap, fmt, sync::OnceLock};
-use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY};
+use tollgate_schema::{duration, suggest::did_you_mean, timestamp::MICROS_PER_DAY};
 
 /// The station limit, which bounds the travel time cache to 8 MB.
 const STATIONS_MAX: usize = 1_000;
@@ -90,7 +90,7 @@ impl Timetable {
         let [from, to, time] = Vec::from_iter(record.iter().map(|cell| cell.trim_matches('"')))[..] else {
             return Err("expected two stations and a travel time, as in A,B,2m30s".to_string());
         };
-        let time_us = durations::parse(time)?;
+        let time_us = duration::parse_signed_us(time).map_err(|error| error.to_string())?;
         if !(0..=HOP_US_MAX).contains(&time_us) {
             return Err("travel time must be between 0s and 30d".to_string());
         }

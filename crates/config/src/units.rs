@@ -7,94 +7,81 @@ use std::{
     path::{Path, PathBuf},
     time::Duration,
 };
-
-/// A kind of quantity, with its unit suffixes and its description for error messages.
-struct Quantity {
-    /// Unit suffixes and their values in the base unit (bytes or milliseconds).
-    units: &'static [(&'static str, f64)],
-    expected: &'static str,
-}
+use tollgate_schema::duration;
 
 const KIB: f64 = 1024.0;
 
-const SIZE: Quantity = Quantity {
-    units: &[
-        ("B", 1.0),
-        ("KB", 1e3),
-        ("MB", 1e6),
-        ("GB", 1e9),
-        ("TB", 1e12),
-        ("KiB", KIB),
-        ("MiB", KIB * KIB),
-        ("GiB", KIB * KIB * KIB),
-        ("TiB", KIB * KIB * KIB * KIB),
-        ("K", KIB),
-        ("M", KIB * KIB),
-        ("G", KIB * KIB * KIB),
-        ("T", KIB * KIB * KIB * KIB),
-    ],
-    expected: "a size such as \"8GB\", \"512MiB\" or a number of bytes",
-};
+/// Size suffixes and their values in bytes.
+const SIZE_UNITS: &[(&str, f64)] = &[
+    ("", 1.0),
+    ("B", 1.0),
+    ("KB", 1e3),
+    ("MB", 1e6),
+    ("GB", 1e9),
+    ("TB", 1e12),
+    ("KiB", KIB),
+    ("MiB", KIB * KIB),
+    ("GiB", KIB * KIB * KIB),
+    ("TiB", KIB * KIB * KIB * KIB),
+    ("K", KIB),
+    ("M", KIB * KIB),
+    ("G", KIB * KIB * KIB),
+    ("T", KIB * KIB * KIB * KIB),
+];
 
-const MS_PER_HOUR: f64 = 3_600_000.0;
+/// The unit of a setting, whose value is a plain number or a string with any unit of the same kind.
+#[derive(Clone, Copy)]
+enum Unit {
+    Byte,
+    Time { micros: u64 },
+}
 
-const TIME: Quantity = Quantity {
-    units: &[
-        ("us", 1e-3),
-        ("ms", 1.0),
-        ("s", 1e3),
-        ("m", 60e3),
-        ("min", 60e3),
-        ("h", MS_PER_HOUR),
-        ("d", 24.0 * MS_PER_HOUR),
-    ],
-    expected: "a duration such as \"10s\", \"5m\", \"24h\" or a number",
-};
+const MICROSECOND: Unit = Unit::Time { micros: 1 };
+const MILLISECOND: Unit = Unit::Time { micros: 1_000 };
+const HOUR: Unit = Unit::Time { micros: 3_600_000_000 };
 
-impl Quantity {
-    /// Parses `text` as a multiple of `default_unit`. Returns `None` if it is invalid or not an integer.
-    fn read(&self, text: &str, default_unit: f64) -> Option<u64> {
-        let amount = self.amount(text, default_unit)? / default_unit;
-        // Tolerate the rounding error of fractions such as 0.1.
-        let rounded = amount.round();
-        // An `f64` cannot represent every integer above 2^53.
-        const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
-        ((amount - rounded).abs() < 1e-6 && rounded <= EXACT_INTEGER_MAX).then_some(rounded as u64)
-    }
-
-    /// Parses `text` into base units.
-    fn amount(&self, text: &str, default_unit: f64) -> Option<f64> {
+impl Unit {
+    /// Parses `text` as a multiple of this unit. Returns `None` if it is invalid or not an integer.
+    fn read(self, text: &str) -> Option<u64> {
         let text = text.trim();
-        let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-        let (number, unit) = text.split_at(end);
-        let factor = match unit.trim() {
-            "" => default_unit,
-            unit => self.units.iter().find(|(known, _)| known.eq_ignore_ascii_case(unit))?.1,
-        };
-        Some(number.parse::<f64>().ok()? * factor)
+        match self {
+            Unit::Byte => parse_size(text),
+            Unit::Time { .. } if let Ok(number) = text.parse() => Some(number),
+            Unit::Time { micros } => {
+                let length_us = duration::parse_us(text).ok()?.unsigned_abs();
+                length_us.is_multiple_of(micros).then_some(length_us / micros)
+            }
+        }
     }
 
-    fn deserialize<'de, D, N>(&'static self, deserializer: D, default_unit: f64) -> Result<N, D::Error>
-    where
-        D: Deserializer<'de>,
-        N: TryFrom<u64>,
-    {
-        let number = deserializer.deserialize_any(NumberOrText { quantity: self, default_unit })?;
+    fn deserialize<'de, D: Deserializer<'de>, N: TryFrom<u64>>(self, deserializer: D) -> Result<N, D::Error> {
+        let number = deserializer.deserialize_any(self)?;
         N::try_from(number).map_err(|_| de::Error::custom(format_args!("{number} is too large")))
     }
 }
 
-/// A visitor that accepts a plain number or a string with a unit.
-struct NumberOrText {
-    quantity: &'static Quantity,
-    default_unit: f64,
+fn parse_size(text: &str) -> Option<u64> {
+    // An `f64` cannot represent every integer above 2^53.
+    const EXACT_INTEGER_MAX: f64 = (1_u64 << 53) as f64;
+
+    let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
+    let (number, suffix) = text.split_at(end);
+    let (_, factor) = SIZE_UNITS.iter().find(|(known, _)| known.eq_ignore_ascii_case(suffix.trim()))?;
+    let bytes = number.parse::<f64>().ok()? * factor;
+
+    // Tolerate the rounding error of fractions such as 0.1.
+    let rounded = bytes.round();
+    ((bytes - rounded).abs() < 1e-6 && rounded <= EXACT_INTEGER_MAX).then_some(rounded as u64)
 }
 
-impl de::Visitor<'_> for NumberOrText {
+impl de::Visitor<'_> for Unit {
     type Value = u64;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(self.quantity.expected)
+        out.write_str(match self {
+            Unit::Byte => r#"a size such as "8GB", "512MiB" or a number of bytes"#,
+            Unit::Time { .. } => r#"a duration such as "10s", "5m", "24h" or a number"#,
+        })
     }
 
     fn visit_u64<E: de::Error>(self, number: u64) -> Result<u64, E> {
@@ -106,14 +93,13 @@ impl de::Visitor<'_> for NumberOrText {
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
-        let read = self.quantity.read(text, self.default_unit);
-        read.ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
+        self.read(text).ok_or_else(|| E::invalid_value(de::Unexpected::Str(text), &self))
     }
 }
 
 /// Deserializes a size in bytes.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    SIZE.deserialize(deserializer, 1.0)
+    Unit::Byte.deserialize(deserializer)
 }
 
 /// Deserializes a duration in milliseconds.
@@ -122,17 +108,17 @@ where
     D: Deserializer<'de>,
     N: TryFrom<u64>,
 {
-    TIME.deserialize(deserializer, 1.0)
+    MILLISECOND.deserialize(deserializer)
 }
 
 /// Deserializes a duration. A number without a unit is in microseconds.
 pub(crate) fn microseconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Duration, D::Error> {
-    TIME.deserialize(deserializer, 1e-3).map(Duration::from_micros)
+    MICROSECOND.deserialize(deserializer).map(Duration::from_micros)
 }
 
 /// Deserializes a duration in hours.
 pub(crate) fn hours<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u32, D::Error> {
-    TIME.deserialize(deserializer, MS_PER_HOUR)
+    HOUR.deserialize(deserializer)
 }
 
 /// Deserializes a listen address. `localhost` is the only host name accepted.
@@ -195,11 +181,6 @@ fn expand_tilde(path: PathBuf, home: Option<&Path>) -> Result<PathBuf, HomeError
     }
 }
 
-/// Parses a duration such as `90`, `1.5`, `10s` or `5m` into seconds.
-pub fn seconds(text: &str) -> Option<f64> {
-    TIME.amount(text, 1e3).map(|milliseconds| milliseconds / 1e3)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -217,23 +198,22 @@ mod tests {
             ("0.1GB", 100_000_000),
             ("7b", 7),
         ] {
-            assert_eq!(SIZE.read(text, 1.0), Some(bytes), "{text}");
+            assert_eq!(Unit::Byte.read(text), Some(bytes), "{text}");
         }
         for invalid in
             ["", "GB", "-1GB", "8 elephants", "8GBs", "1e3", "0.5B", "1.2.3MB", "99999999TB", "8_000"]
         {
-            assert_eq!(SIZE.read(invalid, 1.0), None, "{invalid}");
+            assert_eq!(Unit::Byte.read(invalid), None, "{invalid}");
         }
     }
 
     #[test]
     fn parses_durations() {
-        assert_eq!(TIME.read("10s", 1.0), Some(10_000));
-        assert_eq!(TIME.read("5", 1.0), Some(5));
-        assert_eq!(TIME.read("7d", MS_PER_HOUR), Some(168));
-        assert_eq!(TIME.read("90m", MS_PER_HOUR), None, "not a whole number of hours");
-        assert_eq!((seconds("5m"), seconds("0.5"), seconds("250ms")), (Some(300.0), Some(0.5), Some(0.25)));
-        assert_eq!(seconds("soon"), None);
+        assert_eq!(MILLISECOND.read("10s"), Some(10_000));
+        assert_eq!(MILLISECOND.read("5"), Some(5));
+        assert_eq!(HOUR.read("7d"), Some(168));
+        assert_eq!(HOUR.read("90m"), None, "not a whole number of hours");
+        assert_eq!(MILLISECOND.read("1h30m"), Some(5_400_000));
     }
 
     #[test]

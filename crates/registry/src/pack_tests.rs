@@ -14,7 +14,6 @@ use std::{
     num::NonZeroU32,
     sync::Arc,
 };
-use tollgate_cel::span_us;
 use tollgate_procedures::{Abort, json};
 use tollgate_rules::{
     CompiledCatalog, Diagnostic, Policy, PolicyName,
@@ -34,6 +33,7 @@ use tollgate_rules::{
 use tollgate_schema::{
     catalog::PackDef,
     codec::ParamReader,
+    duration,
     record::default_value,
     suggest::did_you_mean,
     types::Type,
@@ -197,7 +197,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
                 event.at
             )
         })?;
-        let every_us = event.every.as_deref().map_or(Ok(0), span_us);
+        let every_us = event.every.as_deref().map_or(Ok(0), duration::parse_signed_us);
         let every_us = every_us.map_err(|reason| format!("event {}: every: {reason}", number + 1))?;
         for time in 0..event.times.get() {
             step()?;

@@ -32,7 +32,7 @@ pub use compile::{
     diagnostic::{Diagnostic, PackError, error_lines},
     is_name, lists_of, model_files,
     pack_schema::{SCHEMA_FILE, rollback_warnings},
-    parse_duration_us, ruleset, sha256,
+    ruleset, sha256,
 };
 pub use model::{OnError, Policies, Policy, PolicyName, decision_id, hex, parse_id};
 pub use model_store::{file_bytes, model_text};

@@ -1,7 +1,7 @@
 //! Options and checks shared by the commands that generate load.
 
 use crate::cli::options::{positive, seconds};
-use anyhow::{Result, ensure};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
 use std::time::{Duration, Instant};
 use tollgate_client::{Connection, ServerAddress, catalog};
@@ -24,11 +24,11 @@ impl Seconds {
 }
 
 /// Parses a rate per second, or `max`.
-pub(super) fn rate(text: &str) -> Result<Rate, String> {
+pub(super) fn rate(text: &str) -> Result<Rate> {
     if text.eq_ignore_ascii_case("max") {
         return Ok(Rate::Max);
     }
-    positive(text).map(Rate::PerSecond).map_err(|reason| format!("{reason}; use `max` for no limit"))
+    positive(text).map(Rate::PerSecond).map_err(|reason| anyhow!("{reason}; use `max` for no limit"))
 }
 
 /// Checks that the server runs the metro example, so that user tables with the same names are not modified.
@@ -48,8 +48,8 @@ mod tests {
 
     #[test]
     fn rates_are_numbers_or_max() {
-        assert_eq!(rate("MAX"), Ok(Rate::Max));
-        assert_eq!(rate("5000"), Ok(Rate::PerSecond(5_000.0)));
-        assert!(rate("fast").unwrap_err().contains("max"));
+        assert_eq!(rate("MAX").unwrap(), Rate::Max);
+        assert_eq!(rate("5000").unwrap(), Rate::PerSecond(5_000.0));
+        assert!(rate("fast").unwrap_err().to_string().contains("max"));
     }
 }

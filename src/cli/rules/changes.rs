@@ -131,7 +131,7 @@ pub(super) struct Deploy {
     attribution: Attribution,
 }
 
-fn parse_timestamp(text: &str) -> Result<i64, String> {
+fn parse_timestamp(text: &str) -> Result<i64> {
     // A date means midnight UTC, like the days of a report.
     time::parse(text, clock::wall_us())
         .or_else(|error| time::parse(&format!("{text}T00:00Z"), 0).or(Err(error)))

@@ -13,7 +13,8 @@ use crate::cli::{
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use tollgate_rules::{model::ImportDefaults, parse_duration_us};
+use tollgate_rules::model::ImportDefaults;
+use tollgate_schema::duration;
 
 /// The number of rows between progress updates.
 const PROGRESS_ROWS: u64 = 4096;
@@ -28,7 +29,7 @@ pub(super) struct FileOptions {
     #[arg(long, value_name = "COLUMN")]
     label_time: Option<String>,
     /// Time from an event until its label became known, such as 7d, for rows without a label time
-    #[arg(long, value_name = "DURATION", value_parser = parse_duration_us)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
     label_delay: Option<i64>,
     /// Format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`
     #[arg(long, value_name = "FORMAT")]

@@ -6,14 +6,14 @@ use super::{
     casework::Policy,
     csv_file::{Columns, send_in_batches},
 };
-use crate::cli::{options, time};
+use crate::cli::options;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
 use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
 use tollgate_analysis::times::parse_time;
 use tollgate_rules::model::iso;
-use tollgate_schema::timestamp;
+use tollgate_schema::{duration, timestamp};
 use tollgate_sys::clock;
 
 /// Maximum number of unknown IDs in the text output.
@@ -48,7 +48,7 @@ pub(super) struct Label {
     #[arg(long, value_name = "NAME", requires = "ids", conflicts_with = "label_delay")]
     label_time: Option<String>,
     /// Time from each event until its label became known, such as 7d
-    #[arg(long, value_name = "DURATION", value_parser = time::duration)]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     label_delay: Option<Duration>,
     /// Name of the CSV column that contains the key of the first entity, if customers can share an event ID
     #[arg(long, value_name = "NAME", requires = "ids")]
@@ -73,7 +73,7 @@ pub(super) struct List {
     #[arg(requires = "file", conflicts_with = "entries")]
     heading: Option<String>,
     /// Lifetime of the entries, such as 7d [default: no expiry]
-    #[arg(long = "for", value_name = "DURATION", value_parser = time::duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     lasts: Option<Duration>,
     /// Remove the entries instead of adding them
     #[arg(long, conflicts_with = "lasts")]

@@ -6,7 +6,9 @@ use super::{
     profile::{FileProfile, MONEY, Profile, number},
 };
 use anyhow::{Context, Result, bail, ensure};
-use tollgate_schema::{suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean};
+use tollgate_schema::{
+    duration, suggest::did_you_mean, timestamp::MICROS_PER_DAY, types::Type, value::parse_boolean,
+};
 
 // The words that indicate each role, most likely first.
 const EVENTS: &str = "transaction payment trans txn tx event charge transfer order request reference";
@@ -220,7 +222,7 @@ fn currency(options: &PackOptions, column: Option<usize>) -> Result<Option<Strin
 }
 
 fn duration_us(option: &str, text: Option<&str>) -> Result<Option<i64>> {
-    let parse = |text| tollgate_cel::span_us(text).ok().filter(|it| (0..=3650 * MICROS_PER_DAY).contains(it));
+    let parse = |text| duration::parse_us(text).ok().filter(|length_us| *length_us <= 3650 * MICROS_PER_DAY);
     text.map(|text| parse(text).with_context(|| format!("{option}: use a duration from 0s to 3650d")))
         .transpose()
 }

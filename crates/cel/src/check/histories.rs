@@ -6,12 +6,11 @@ use crate::{
     aggregate::Range,
     calendar::UNITS,
     code::{Aggregate, LEVELS_MAX, Node, NodeId, Reducer, Step, TooLarge, Window},
-    durations,
     sample::RANK_MAX,
     scalar::{Kind, Scalar},
     syntax::{Name, Operator, Span, Syntax, SyntaxKind},
 };
-use tollgate_schema::{row::Slot, suggest::did_you_mean};
+use tollgate_schema::{duration, row::Slot, suggest::did_you_mean};
 
 /// A history method chain that has not yet been reduced to a scalar.
 #[derive(Clone, Debug)]
@@ -326,9 +325,10 @@ impl Checker<'_> {
 
     fn duration_argument(&mut self, function: Name<'_>, arguments: &[Syntax<'_>]) -> Checked<i64> {
         let (micros, at) = match arguments {
-            [Syntax { kind: SyntaxKind::Text(text), span, .. }] => {
-                (durations::parse(text).map_err(|message| self.error(*span, message))?, *span)
-            }
+            [Syntax { kind: SyntaxKind::Text(text), span, .. }] => (
+                duration::parse_signed_us(text).map_err(|error| self.error(*span, error.to_string()))?,
+                *span,
+            ),
             [argument] => {
                 let node = self.scalar(argument)?;
                 match self.builder.code.constant(node) {

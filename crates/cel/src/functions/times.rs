@@ -3,18 +3,20 @@
 use super::{Arguments, Function};
 use crate::{
     code::Resource,
-    durations,
     evaluate::{NoValue, Outcome},
     scalar::Scalar,
 };
-use tollgate_schema::timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, parse_iso8601};
+use tollgate_schema::{
+    duration,
+    timestamp::{MICROS_PER_DAY, date_of, days_since_sunday, parse_iso8601},
+};
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 
 pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Outcome<Option<Scalar<'a>>> {
     let micros = match arguments.scalar(0)? {
         Scalar::Text(text) if function == Function::DurationOfText => {
-            return Ok(durations::parse(&text).ok().map(Scalar::Duration));
+            return Ok(duration::parse_signed_us(&text).ok().map(Scalar::Duration));
         }
         Scalar::Text(text) => return Ok(parse_iso8601(text.trim()).map(Scalar::Time)),
         Scalar::Integer(seconds) => {

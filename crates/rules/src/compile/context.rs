@@ -8,9 +8,10 @@ use crate::{
     model::{EntityPath, HistoryPath, Ledger, LedgerKind, ListUse, ListsTable, SystemTables},
     runtime::stored_decision::row_column_hash,
 };
-use tollgate_cel::{Entity, EventHistory, LedgerName, Names, Program, Variable, span_us};
+use tollgate_cel::{Entity, EventHistory, LedgerName, Names, Program, Variable};
 use tollgate_schema::{
     catalog::{Catalog, PackDef, TableId, TableKind, TableOrganization},
+    duration,
     row::Slot,
     suggest::did_you_mean,
     types::{Type, VARCHAR_DEFAULT},
@@ -115,10 +116,8 @@ impl<'a> PolicyCompiler<'a> {
                 self.invalid_names.push(name.clone());
                 continue;
             }
-            if let Some(read) = definition
-                .read
-                .as_deref()
-                .filter(|read| *read != "strict" && !span_us(read).is_ok_and(|age_us| age_us >= 0))
+            if let Some(read) =
+                definition.read.as_deref().filter(|read| *read != "strict" && duration::parse(read).is_err())
             {
                 self.diagnostics.error(
                     at,

@@ -1,7 +1,7 @@
 //! Compiles the `[event]` section: the columns that callers supply, the columns that store decision fields,
 //! and the mapping from messages to columns.
 
-use super::{PolicyCompiler, parse_duration_us};
+use super::PolicyCompiler;
 use crate::{
     compile::definition::{EventDefinition, InputDefinition, Members, PublishDefinition, Shorthand},
     model::{ColumnSource, Conversion, EventTable, Input, InputBounds, OutputField, TimeBounds, TimeMode},
@@ -10,6 +10,7 @@ use crate::{
 use tollgate_procedures::parameter::Parameter;
 use tollgate_schema::{
     catalog::{ColumnDef, TableDef, TableId, TableKind},
+    duration,
     suggest::did_you_mean,
     types::Type,
     value::Value,
@@ -151,8 +152,8 @@ impl PolicyCompiler<'_> {
         }
         let mut duration = |text: &Option<Spanned<String>>| {
             let text = text.as_ref()?;
-            parse_duration_us(text.get_ref())
-                .map_err(|error| self.diagnostics.error(text.span().start, error))
+            duration::parse_us(text.get_ref())
+                .map_err(|error| self.diagnostics.error(text.span().start, error.to_string()))
                 .ok()
         };
         let default = TimeBounds::default();

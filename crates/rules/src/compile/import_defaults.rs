@@ -1,9 +1,9 @@
 //! Compiles the `[import]` section.
 
-use super::{PolicyCompiler, definition::Members, parse_duration_us};
+use super::{PolicyCompiler, definition::Members};
 use crate::model::{EventTable, ImportDefaults};
 use serde::Deserialize;
-use tollgate_schema::suggest::did_you_mean;
+use tollgate_schema::{duration, suggest::did_you_mean};
 use toml::Spanned;
 
 #[derive(Debug, Deserialize)]
@@ -30,8 +30,8 @@ impl PolicyCompiler<'_> {
             }
         }
         let label_delay_us = import.label_delay.as_ref().and_then(|delay| {
-            let parsed = parse_duration_us(delay.get_ref());
-            parsed.map_err(|error| self.diagnostics.error(delay.span().start, error)).ok()
+            let parsed = duration::parse_us(delay.get_ref());
+            parsed.map_err(|error| self.diagnostics.error(delay.span().start, error.to_string())).ok()
         });
         let columns = import.columns.0.iter().map(|(name, header)| (name.clone(), header.get_ref().clone()));
         ImportDefaults {

@@ -3,7 +3,7 @@
 //! [`super::actions`] those for the meaning of actions. See
 //! [`Diagnostic::is_mistake`](crate::Diagnostic::is_mistake) for why these are not errors at this stage.
 
-use super::{PolicyCompiler, event::EventColumns, parse_duration_us};
+use super::{PolicyCompiler, event::EventColumns};
 use crate::{
     compile::{
         decision_table::TableRule,
@@ -13,6 +13,7 @@ use crate::{
 };
 use std::collections::BTreeSet;
 use tollgate_cel::{Program, budget};
+use tollgate_schema::duration;
 
 /// The maximum number of subexpressions to report. Locating each one scans the file.
 const REPORTED_PARTS_MAX: usize = 20;
@@ -79,7 +80,7 @@ impl PolicyCompiler<'_> {
         let list_durations = self.current_rules().flat_map(|rule| &rule.list.0);
         let list_durations = list_durations.map(|(name, lasts)| (name, lasts.span(), lasts.get_ref()));
         for (name, span, lasts) in
-            ledger_durations.chain(list_durations).filter(|(.., lasts)| parse_duration_us(lasts) == Ok(0))
+            ledger_durations.chain(list_durations).filter(|(.., lasts)| duration::parse_us(lasts) == Ok(0))
         {
             let message = format!(
                 "entries of {name} with duration {lasts} expire immediately; use a positive duration of up \

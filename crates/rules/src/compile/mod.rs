@@ -51,7 +51,6 @@ use event::EventColumns;
 use ring::digest::{self, SHA256};
 use rustc_hash::FxBuildHasher;
 use std::hash::BuildHasher;
-pub use timing::parse_duration_us;
 use tollgate_cel::{Compiler, budget};
 use tollgate_schema::catalog::{Catalog, PackDef};
 

@@ -1,6 +1,6 @@
 //! Compiles the side effects of rules, and the ledgers and lists that they write to.
 
-use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name, parse_duration_us};
+use super::{NAME_RULE, PolicyCompiler, event::EventColumns, is_name};
 use crate::{
     compile::definition::{LedgerDefinition, Members, PolicyDefinition},
     model::{EntityPath, Ledger, LedgerKind, Rule, SideEffect, SystemTables},
@@ -8,7 +8,7 @@ use crate::{
 };
 use rustc_hash::FxHashMap;
 use tollgate_procedures::{builtin::tables::TollgateLedgers, json};
-use tollgate_schema::{catalog::PackDef, suggest::did_you_mean, value::convert};
+use tollgate_schema::{catalog::PackDef, duration, suggest::did_you_mean, value::convert};
 use toml::Spanned;
 
 /// The default cap on a holder's points.
@@ -43,7 +43,7 @@ pub(super) fn ledgers_of(
             full_name: format!("{}.{name}", pack.name),
             entity: of.clone(),
             kind,
-            duration_us: parse_duration_us(lasts)?,
+            duration_us: duration::parse_us(lasts).map_err(|error| error.to_string())?,
             decays: *decays,
             max_points: most.unwrap_or(DEFAULT_MAX_POINTS),
             max_points_per_day: *most_a_day,
@@ -185,7 +185,11 @@ impl PolicyCompiler<'_> {
         let value = event
             .value(of)
             .ok_or(format!("list {name} holds values of {of}, which is not a column of the event"))?;
-        Ok(SideEffect::List { list, value, duration_us: parse_duration_us(lasts)? })
+        Ok(SideEffect::List {
+            list,
+            value,
+            duration_us: duration::parse_us(lasts).map_err(|error| error.to_string())?,
+        })
     }
 
     fn sets(

@@ -6,9 +6,10 @@ use crate::{
     model::{ColumnSource, EventTable, FollowUp, Policy, Ruleset, Schedule, TimeMode, words},
 };
 use std::collections::BTreeSet;
-use tollgate_cel::{Zone, format_duration, span_us};
+use tollgate_cel::{Zone, format_duration};
 use tollgate_schema::{
     catalog::{TableId, TableKind, TableOrganization},
+    duration,
     timestamp::MICROS_PER_DAY,
     types::Type,
     value::timestamp::parse_iso8601,
@@ -18,20 +19,8 @@ use toml::Spanned;
 /// The maximum number of distinct delays in a policy. Each one adds a timer row per decision.
 const DELAYS_MAX: usize = 8;
 
-/// Parses a duration such as `10m` into microseconds.
-///
-/// # Errors
-///
-/// Returns an error if the duration is malformed, negative or longer than 100 years.
-pub fn parse_duration_us(text: &str) -> Result<i64, String> {
-    let length_us = span_us(text).ok().filter(|length_us| (0..=36_500 * MICROS_PER_DAY).contains(length_us));
-    length_us.ok_or_else(|| {
-        format!("invalid duration '{text}'; expected a value such as 30s, 10m or 7d, up to 100 years")
-    })
-}
-
 fn delay_of(rule: &RuleDefinition) -> Option<i64> {
-    rule.after.as_ref().map(|after| parse_duration_us(after.get_ref()).unwrap_or(0))
+    rule.after.as_ref().map(|after| duration::parse_us(after.get_ref()).unwrap_or(0))
 }
 
 impl<'a> PolicyCompiler<'a> {
@@ -44,8 +33,8 @@ impl<'a> PolicyCompiler<'a> {
             let Some(after) = &rule.after else { continue };
             let (name, event) = (rule.name.get_ref(), policy.as_ref().map(|policy| &policy.event));
             let period_us = event.and_then(|event| event.ttl.as_ref()).map(|ttl| ttl.period_us);
-            let problem = match parse_duration_us(after.get_ref()) {
-                Err(reason) => reason,
+            let problem = match duration::parse_us(after.get_ref()) {
+                Err(error) => error.to_string(),
                 _ if self.definition.every.is_some() => {
                     "`after` cannot be used in a policy with `every`".to_string()
                 }
@@ -179,7 +168,7 @@ impl<'a> PolicyCompiler<'a> {
             self.diagnostics.error(every.span().start, "a policy cannot have both `every` and [event]");
         }
         let every_us = self.read(every, "duration of at least 1s", |text| {
-            parse_duration_us(text).ok().filter(|every_us| *every_us >= 1_000_000)
+            duration::parse_us(text).ok().filter(|every_us| *every_us >= 1_000_000)
         })?;
         let offset_us = match &policy.at {
             Some(at) => self
@@ -202,7 +191,7 @@ impl<'a> PolicyCompiler<'a> {
         let Some(within) = policy.review.as_ref().and_then(|review| review.within.as_ref()) else {
             return MICROS_PER_DAY;
         };
-        self.read(within, "duration such as 4h", |text| parse_duration_us(text).ok())
+        self.read(within, "duration such as 4h", |text| duration::parse_us(text).ok())
             .unwrap_or(MICROS_PER_DAY)
     }
 

@@ -1,6 +1,10 @@
-//! Duration literals, such as `30d`, `1h30m` and `250ms`.
+//! Durations such as `30d`, `1h30m` and `250ms`, as written in rules, the configuration, the HTTP API and on
+//! the command line.
 
-use std::fmt;
+use std::{fmt, time::Duration};
+
+/// The longest unsigned duration (100 years), which keeps timestamp arithmetic in range.
+const LENGTH_US_MAX: i64 = 36_500 * 86_400_000_000;
 
 /// Unit suffixes and their lengths in microseconds, longest first.
 const UNITS: [(&str, i64); 8] = [
@@ -39,17 +43,41 @@ const SUGGESTIONS: [(&str, &str); 21] = [
     ("year", "365d"),
 ];
 
-/// Parses a duration such as `1h30m` into microseconds.
-///
-/// # Errors
-///
-/// Returns a user-facing message if the duration is malformed or out of range.
-pub fn parse(text: &str) -> Result<i64, String> {
+/// An invalid duration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum DurationError {
+    #[error(r#"invalid duration "{0}"; use a value such as "500ms", "30s", "10m", "1h", "30d" or "2w""#)]
+    Malformed(String),
+    #[error(r#"invalid duration "{text}"; did you mean "{suggestion}"?"#)]
+    MisspelledUnit { text: String, suggestion: String },
+    #[error(r#"invalid duration "{text}": months and years vary in length; use days, as in "{days}""#)]
+    CalendarUnit { text: String, days: &'static str },
+    #[error(r#"duration "{0}" is out of range"#)]
+    Overflow(String),
+    #[error(r#"invalid duration "{0}"; use a value from 0s to 100 years"#)]
+    OutOfBounds(String),
+}
+
+/// Parses a duration from zero to 100 years.
+pub fn parse(text: &str) -> Result<Duration, DurationError> {
+    parse_us(text).map(|length_us| Duration::from_micros(length_us.unsigned_abs()))
+}
+
+/// Parses a duration from zero to 100 years into microseconds.
+pub fn parse_us(text: &str) -> Result<i64, DurationError> {
+    match parse_signed_us(text)? {
+        length_us @ 0..=LENGTH_US_MAX => Ok(length_us),
+        _ => Err(DurationError::OutOfBounds(text.to_string())),
+    }
+}
+
+/// Parses a duration of any sign and length into microseconds, as CEL's `duration()` does.
+pub fn parse_signed_us(text: &str) -> Result<i64, DurationError> {
     let (is_negative, mut rest) = match text.strip_prefix('-') {
         Some(rest) => (true, rest),
         None => (false, text),
     };
-    let too_long = || format!("duration \"{text}\" is out of range");
+    let too_long = || DurationError::Overflow(text.to_string());
     let mut total = 0_i64;
     loop {
         let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(rest.len());
@@ -79,26 +107,20 @@ pub fn parse(text: &str) -> Result<i64, String> {
     }
 }
 
-fn syntax_error(text: &str, number: &str, unit: &str) -> String {
+fn syntax_error(text: &str, number: &str, unit: &str) -> DurationError {
+    let text = text.to_string();
     let number = if number.is_empty() { "1" } else { number };
     let word = unit.trim().to_ascii_lowercase();
     let suggestion = SUGGESTIONS.iter().find(|(name, _)| *name == word).map(|(_, unit)| *unit);
     match suggestion {
-        Some(unit) if unit.len() > 2 => {
-            format!(
-                "invalid duration \"{text}\": months and years vary in length; use days, as in \"{unit}\""
-            )
-        }
-        Some(unit) => format!("invalid duration \"{text}\"; did you mean \"{number}{unit}\"?"),
-        None => format!(
-            "invalid duration \"{text}\"; use a value such as \"500ms\", \"30s\", \"10m\", \"1h\", \
-             \"30d\" or \"2w\""
-        ),
+        Some(days) if days.len() > 2 => DurationError::CalendarUnit { text, days },
+        Some(unit) => DurationError::MisspelledUnit { text, suggestion: format!("{number}{unit}") },
+        None => DurationError::Malformed(text),
     }
 }
 
 /// Formats a duration such as `1h30m`. The largest unit used is the day.
-pub(crate) fn write(micros: i64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+pub fn write(micros: i64, f: &mut fmt::Formatter<'_>) -> fmt::Result {
     if micros == 0 {
         return f.write_str("0s");
     }
@@ -131,7 +153,7 @@ mod tests {
             ("-1s", -1_000_000),
             ("0s", 0),
         ] {
-            assert_eq!(parse(text), Ok(micros), "{text}");
+            assert_eq!(parse_signed_us(text), Ok(micros), "{text}");
         }
         for (text, part) in [
             ("1hour", "did you mean \"1h\""),
@@ -141,10 +163,14 @@ mod tests {
             ("1x", "such as \"500ms\""),
             ("", "such as \"500ms\""),
             ("5", "such as \"500ms\""),
+            ("d", "invalid duration"),
+            ("5é", "invalid duration"),
+            ("-1d", "from 0s to 100 years"),
+            ("36501d", "from 0s to 100 years"),
             ("1.2.3s", "invalid duration"),
             ("9999999999999999d", "out of range"),
         ] {
-            let error = parse(text).expect_err(text);
+            let error = parse(text).expect_err(text).to_string();
             assert!(error.contains(part), "{error}");
         }
     }
