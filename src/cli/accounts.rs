@@ -1,11 +1,18 @@
 //! `tollgate user`, `tollgate role` and `tollgate api-key`: account management over the HTTP API.
 
-use super::rules::api::{Api, cell, items, path, table};
+use super::rules::api::{Api, cell, path, table};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use console::Term;
-use serde_json::{Value as Json, json};
 use std::{io::IsTerminal, process::ExitCode};
+use tollgate_api_http::arguments::{DurationArg, TimestampArg};
+use tollgate_api_http_admin::{
+    accounts::{RemovedAccount, RoleChange, RoleInfo, RoleList, UserChange, UserInfo, UserList},
+    api_keys::{ApiKeyList, ApiKeyRequest, CreatedApiKey},
+    session::{PasswordChange, SessionInfo},
+};
+use tollgate_registry::privileges::Grant;
+use tollgate_schema::duration;
 
 /// Manage users
 ///
@@ -85,7 +92,7 @@ enum RoleAction {
         /// Permissions such as `SQLREAD`, `call:PROCEDURE`, `read:TOPIC` or `write:TOPIC`; a role that is
         /// only used in `ALLOW` clauses needs none
         #[arg(value_delimiter = ',')]
-        grants: Vec<String>,
+        grants: Vec<Grant>,
     },
     /// Delete a role that is not assigned to any user or API key
     Remove(Name),
@@ -113,11 +120,12 @@ enum ApiKeyAction {
         #[arg(long, required = true, value_delimiter = ',')]
         roles: Vec<String>,
         /// Lifetime of the key, such as `90d` [default: no expiry]
-        #[arg(long, value_name = "DURATION")]
-        expires_in: Option<String>,
+        #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
+        expires_in: Option<i64>,
         /// Expiry time, such as `2030-01-01T00:00:00Z`
         #[arg(long, value_name = "TIMESTAMP", conflicts_with = "expires_in")]
-        expires_at: Option<String>,
+        #[arg(value_parser = |text: &str| TimestampArg::try_from(text.to_string()))]
+        expires_at: Option<TimestampArg>,
         #[command(flatten)]
         api: Api,
     },
@@ -145,73 +153,92 @@ fn new_password() -> Result<String> {
     Ok(password)
 }
 
-fn state(user: &Json) -> String {
+fn state(user: &UserInfo) -> String {
     let words = [
-        (user["disabled"] == true, "disabled"),
-        (user["has_password"] == false, "no password"),
-        (user["configured"] == true, "defined in configuration"),
+        (user.disabled, "disabled"),
+        (!user.has_password, "no password"),
+        (user.configured, "defined in configuration"),
     ];
     words.iter().filter(|(applies, _)| *applies).map(|(_, word)| *word).collect::<Vec<_>>().join(", ")
 }
 
 impl Name {
     fn user_exists(&self) -> Result<bool> {
-        Ok(items(&self.api.get(&path(&["users"]))?["users"]).iter().any(|user| user["name"] == *self.name))
+        let list: UserList = self.api.get(&path(&["users"]))?;
+        Ok(list.users.iter().any(|user| user.name == self.name))
     }
 
     /// Updates a user. Checks that the user exists first, because the server would create a new user if the
     /// name were misspelled.
-    fn change_user(&self, change: impl FnOnce() -> Result<Json>, outcome: &str) -> Result<ExitCode> {
+    fn change_user(&self, change: impl FnOnce() -> Result<UserChange>, outcome: &str) -> Result<ExitCode> {
         ensure!(self.user_exists()?, "user {} does not exist; see `tollgate user list`", self.name);
-        let response = self.api.post(&path(&["users", &self.name]), &change()?)?;
-        self.api.print(&response, |user| format!("{} {outcome}; roles: {}", self.name, cell(&user["roles"])))
+        let response: UserInfo = self.api.post(&path(&["users", &self.name]), &change()?)?;
+        self.api.print(&response, |user| format!("{} {outcome}; roles: {}", self.name, cell(&user.roles)))
     }
 
-    fn add_user(&self, roles: &[String], has_password: bool) -> Result<ExitCode> {
+    fn add_user(&self, roles: Vec<String>, has_password: bool) -> Result<ExitCode> {
         let Name { name, api } = self;
         ensure!(
             !self.user_exists()?,
             "user {name} already exists; use `tollgate user set-roles` or `tollgate user password` to \
              modify the user"
         );
-        let is_first = api.get(&path(&["session"]))?["login_required"] == false;
+        let is_first = !api.get::<SessionInfo>(&path(&["session"]))?.login_required;
         let password = has_password.then(new_password).transpose()?;
-        let response = api.post(&path(&["users", name]), &json!({ "password": password, "roles": roles }))?;
+        let change = UserChange { password, roles: Some(roles), disabled: None };
+        let response: UserInfo = api.post(&path(&["users", name]), &change)?;
         let advice = format!(
             "\nAuthentication is now required on every port. Set TOLLGATE_USER={name} and \
              TOLLGATE_PASSWORD for further commands."
         );
         api.print(&response, |user| {
-            format!("{name} created; roles: {}{}", cell(&user["roles"]), if is_first { &advice } else { "" })
+            format!("{name} created; roles: {}{}", cell(&user.roles), if is_first { &advice } else { "" })
         })
     }
 
     fn remove(&self, kind: &str) -> Result<ExitCode> {
-        self.api.print(&self.api.delete(&path(&[kind, &self.name]))?, |_| format!("{} removed", self.name))
+        self.api.print(&self.api.delete::<RemovedAccount>(&path(&[kind, &self.name]))?, |_| {
+            format!("{} removed", self.name)
+        })
     }
 }
 
 impl User {
     pub(super) fn run(self) -> Result<ExitCode> {
+        let unchanged = UserChange::default();
         match self.action {
-            UserAction::List(api) => api.print(&api.get(&path(&["users"]))?, |response| {
-                let row = |user: &Json| json!({ "name": user["name"], "roles": user["roles"], "state": state(user) });
-                table(&items(&response["users"]).iter().map(row).collect::<Vec<_>>(), &["name", "roles", "state"])
+            UserAction::List(api) => api.print(&api.get(&path(&["users"]))?, |list: &UserList| {
+                table(
+                    &list.users,
+                    &[
+                        ("name", |user| cell(&user.name)),
+                        ("roles", |user| cell(&user.roles)),
+                        ("state", state),
+                    ],
+                )
             }),
-            UserAction::Add { user, roles, no_password } => user.add_user(&roles, !no_password),
-            UserAction::Roles { user, roles } => user.change_user(|| Ok(json!({ "roles": roles })), "updated"),
+            UserAction::Add { user, roles, no_password } => user.add_user(roles, !no_password),
+            UserAction::Roles { user, roles } => {
+                user.change_user(|| Ok(UserChange { roles: Some(roles), ..unchanged }), "updated")
+            }
             UserAction::Password { name: Some(name), api } => {
-                Name { name, api }.change_user(|| Ok(json!({ "password": new_password()? })), "has a new password")
+                let change = || Ok(UserChange { password: Some(new_password()?), ..unchanged });
+                Name { name, api }.change_user(change, "has a new password")
             }
             UserAction::Password { name: None, api } => {
                 let old = tollgate_client::Credentials::from_env()?.password;
-                let response = api.post(&path(&["session", "password"]), &json!({ "old": old, "new": new_password()? }))?;
-                api.print(&response, |_| "password changed; update TOLLGATE_PASSWORD".to_string())
+                let change = PasswordChange { old, new: new_password()? };
+                let session: SessionInfo = api.post(&path(&["session", "password"]), &change)?;
+                api.print(&session, |_| "password changed; update TOLLGATE_PASSWORD".to_string())
             }
-            UserAction::Disable(user) => user.change_user(|| Ok(json!({ "disabled": true })), "is disabled"),
-            UserAction::Enable(user) => user.change_user(|| Ok(json!({ "disabled": false })), "is enabled"),
+            UserAction::Disable(user) => {
+                user.change_user(|| Ok(UserChange { disabled: Some(true), ..unchanged }), "is disabled")
+            }
+            UserAction::Enable(user) => {
+                user.change_user(|| Ok(UserChange { disabled: Some(false), ..unchanged }), "is enabled")
+            }
             // Any update to a user clears the lockout.
-            UserAction::Unlock(user) => user.change_user(|| Ok(json!({})), "is unlocked"),
+            UserAction::Unlock(user) => user.change_user(|| Ok(unchanged), "is unlocked"),
             UserAction::Remove(user) => user.remove("users"),
         }
     }
@@ -220,16 +247,20 @@ impl User {
 impl Role {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.action {
-            RoleAction::List(api) => api.print(&api.get(&path(&["roles"]))?, |response| {
-                let roles = table(items(&response["roles"]), &["name", "built_in", "grants"]);
-                format!(
-                    "{roles}\nPermissions (docs/operations/security.md): {}",
-                    cell(&response["permissions"])
-                )
+            RoleAction::List(api) => api.print(&api.get(&path(&["roles"]))?, |list: &RoleList| {
+                let roles = table(
+                    &list.roles,
+                    &[
+                        ("name", |role| cell(&role.name)),
+                        ("built in", |role| cell(&role.built_in)),
+                        ("grants", |role| cell(&role.grants)),
+                    ],
+                );
+                format!("{roles}\nPermissions (docs/operations/security.md): {}", cell(&list.permissions))
             }),
             RoleAction::Set { role: Name { name, api }, grants } => {
-                let response = api.post(&path(&["roles", &name]), &json!({ "grants": grants }))?;
-                api.print(&response, |role| format!("{name} has the grants [{}]", cell(&role["grants"])))
+                let response: RoleInfo = api.post(&path(&["roles", &name]), &RoleChange { grants })?;
+                api.print(&response, |role| format!("{name} has the grants [{}]", cell(&role.grants)))
             }
             RoleAction::Remove(role) => role.remove("roles"),
         }
@@ -239,30 +270,40 @@ impl Role {
 impl ApiKey {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self.action {
-            ApiKeyAction::List(api) => api.print(&api.get(&path(&["api-keys"]))?, |response| {
-                let mut keys = items(&response["api_keys"]).to_vec();
-                for key in keys.iter_mut().filter(|key| key["expired"] == true) {
-                    key["state"] = "expired".into();
-                }
-                table(&keys, &["name", "roles", "created_by", "created_at", "expires_at", "state"])
+            ApiKeyAction::List(api) => api.print(&api.get(&path(&["api-keys"]))?, |list: &ApiKeyList| {
+                table(
+                    &list.api_keys,
+                    &[
+                        ("name", |key| cell(&key.name)),
+                        ("roles", |key| cell(&key.roles)),
+                        ("created by", |key| cell(&key.created_by)),
+                        ("created at", |key| cell(&key.created_at)),
+                        ("expires at", |key| cell(&key.expires_at)),
+                        ("state", |key| cell(&key.expired.then_some("expired"))),
+                    ],
+                )
             }),
             ApiKeyAction::Create { name, roles, expires_in, expires_at, api } => {
-                let request = json!({
-                    "name": name, "roles": roles, "expires_in": expires_in, "expires_at": expires_at,
-                });
-                api.print(&api.post(&path(&["api-keys"]), &request)?, |created| {
+                let request = ApiKeyRequest {
+                    name: name.clone(),
+                    roles: roles.into_iter().collect(),
+                    expires_in: expires_in.map(DurationArg),
+                    expires_at,
+                };
+                api.print(&api.post(&path(&["api-keys"]), &request)?, |created: &CreatedApiKey| {
                     eprintln!(
                         "{name} created; roles: {}\nStore the key now, because it is not shown again. Send it \
                          as a bearer token, or as the password of {}.",
-                        cell(&created["roles"]),
-                        cell(&created["user"])
+                        cell(&created.info.roles),
+                        cell(&created.info.user)
                     );
-                    cell(&created["key"])
+                    cell(&created.key)
                 })
             }
-            ApiKeyAction::Revoke { name, api } => {
-                api.print(&api.delete(&path(&["api-keys", &name]))?, |_| format!("{name} revoked"))
-            }
+            ApiKeyAction::Revoke { name, api } => api
+                .print(&api.delete::<RemovedAccount>(&path(&["api-keys", &name]))?, |_| {
+                    format!("{name} revoked")
+                }),
         }
     }
 }

@@ -3,18 +3,19 @@
 
 use super::{
     options,
-    output::{Grid, counted, grouped, print_json, print_line, sanitized, time_text},
+    output::{Grid, counted, grouped, print_json, print_line, time_text},
     rules::api::{Api, progress_bar},
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::{Args, Subcommand};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::{
     fs::File,
     io::{BufRead, BufReader},
     path::PathBuf,
     process::ExitCode,
 };
+use tollgate_api_http_admin::accounts::AuditLogPage;
 use tollgate_procedures::builtin::audit::{AuditRow, PAGE_ROWS_MAX};
 
 /// Show, export and verify the audit log
@@ -68,21 +69,17 @@ fn anchor(text: &str) -> Result<(u64, String), &'static str> {
     parts.ok_or("expected SERIAL:HASH, as printed by `tollgate audit verify`")
 }
 
-fn rows_of(mut response: Json) -> Result<Vec<AuditRow>> {
-    serde_json::from_value(response["rows"].take()).context("the response does not contain audit log rows")
-}
-
 /// Visits the audit log rows from serial number `from` to the current end.
 fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Result<()>) -> Result<()> {
-    let end = rows_of(api.get("/api/v1/audit?limit=1")?)?.pop().map_or(0, |last| last.serial + 1);
+    let end = api.get::<AuditLogPage>("/api/v1/audit?limit=1")?.rows.pop().map_or(0, |last| last.serial + 1);
     let bar = progress_bar();
     bar.set_length(end);
     while from < end {
-        let rows = rows_of(api.get(&format!("/api/v1/audit?from={from}&limit={PAGE_ROWS_MAX}"))?)?;
+        let AuditLogPage { rows } = api.get(&format!("/api/v1/audit?from={from}&limit={PAGE_ROWS_MAX}"))?;
         let next = rows.last().map(|last| last.serial + 1).filter(|next| *next > from);
         from =
             next.with_context(|| format!("the server returned no rows starting at serial number {from}"))?;
-        rows.into_iter().try_for_each(&mut visit)?;
+        rows.into_iter().map(AuditRow::from).try_for_each(&mut visit)?;
         bar.set_position(from);
     }
     Ok(())
@@ -139,17 +136,18 @@ impl Audit {
         match self.action {
             Action::Show { from, limit, api } => {
                 let from = from.map(|from| format!("&from={from}")).unwrap_or_default();
-                let response = api.get(&format!("/api/v1/audit?limit={limit}{from}"))?;
+                let page: AuditLogPage = api.get(&format!("/api/v1/audit?limit={limit}{from}"))?;
                 let mut grid = Grid::new(&[">serial", "time", "kind", "user", "origin", "subject"]);
-                for AuditRow { serial, event, .. } in rows_of(response.clone())? {
-                    let texts = [event.kind, event.user_name, event.origin, event.subject]
-                        .map(|text| sanitized(&text).into_owned());
-                    grid.row([serial.to_string(), time_text(event.at_us)].into_iter().chain(texts).collect());
+                for row in &page.rows {
+                    let texts = [&row.kind, &row.user_name, &row.origin, &row.subject].map(String::clone);
+                    grid.row(
+                        [row.serial.to_string(), time_text(row.at_us)].into_iter().chain(texts).collect(),
+                    );
                 }
-                api.print(&response, |_| grid.render())
+                api.print(&page, |_| grid.render())
             }
             Action::Export { from, api } => {
-                for_each_row(&api, from, |row| print_json(&json!(row))).map(|()| ExitCode::SUCCESS)
+                for_each_row(&api, from, |row| print_json(&row)).map(|()| ExitCode::SUCCESS)
             }
             Action::Verify { file, anchor, api } => verify(&api, file, anchor),
         }

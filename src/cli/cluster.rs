@@ -5,13 +5,14 @@ use super::{
     node::NodeUrl,
     options,
     output::{Grid, grouped, print_json, print_line, print_warning, time_text},
+    rules::api::parse_response,
     serve::Serve,
 };
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, Subcommand};
 use indicatif::ProgressBar;
-use serde_json::json;
 use std::{process::ExitCode, time::Duration};
+use tollgate_api_http_admin::cluster::NodeSelector;
 use tollgate_client::{ServerAddress, http};
 use tollgate_cluster::consensus::check_removal;
 use tollgate_node::peers::{
@@ -138,19 +139,14 @@ impl Cluster {
 /// Fetches a node's view of the cluster.
 pub(super) fn report(node: &ServerAddress) -> Result<ClusterReport> {
     let response = http::get(node, "/api/v1/cluster")?;
-    let json: serde_json::Value =
-        serde_json::from_slice(&response.body).context("the response is not valid JSON")?;
-    if let Some(message) = json["error"]["message"].as_str() {
-        bail!("{node}: {message}");
-    }
-    let report: ClusterReport =
-        serde_json::from_value(json).context("the response is not a cluster report")?;
+    let report: ClusterReport = parse_response(&response.body).with_context(|| node.to_string())?;
     ensure!(!report.nodes.is_empty(), "the cluster report lists no nodes");
     Ok(report)
 }
 
 fn send_request(node: &ServerAddress, path: &str, name: Option<&str>) -> Result<ClusterReport> {
-    Ok(serde_json::from_reader(http::post(node, path, json!({ "node": name }).to_string().as_bytes())?)?)
+    let request = serde_json::to_vec(&NodeSelector { node: name.map(str::to_string) })?;
+    Ok(serde_json::from_reader(http::post(node, path, &request)?)?)
 }
 
 /// Returns the address and report of `peer`, which is listed in the report `cluster` from `origin`. Verifies
@@ -184,7 +180,7 @@ fn member<'a>(report: &'a ClusterReport, name: &str) -> Result<&'a NodeReport> {
 fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
     let report = report(node)?;
     match as_json {
-        true => print_json(&serde_json::to_value(&report)?)?,
+        true => print_json(&report)?,
         false => print_line(&status_text(&report))?,
     }
     let is_healthy = report

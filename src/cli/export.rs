@@ -3,12 +3,14 @@
 use super::{
     node::NodeUrl,
     output::{Grid, grouped, print_json, print_line},
+    rules::api::{cell, parse_response},
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use std::process::ExitCode;
+use tollgate_api_http_admin::exports::ExportList;
 use tollgate_client::http;
+use tollgate_services::status::exports::{ExportState, PartitionExportStatus};
 
 /// Monitor Kafka and Parquet exports
 #[derive(Args)]
@@ -32,29 +34,6 @@ struct Status {
     json: bool,
 }
 
-/// The server's export status response.
-#[derive(Debug, Deserialize)]
-struct Response {
-    exports: Vec<PartitionExport>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PartitionExport {
-    export: String,
-    stream: String,
-    partition: u16,
-    topic: String,
-    state: String,
-    first_offset: u64,
-    next_offset: u64,
-    acknowledged: u64,
-    lag_rows: u64,
-    dead_letters: u64,
-    lost_rows: u64,
-    last_error: Option<String>,
-    last_file: Option<String>,
-}
-
 impl Export {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Command::Status(status) = self.command;
@@ -65,21 +44,17 @@ impl Export {
 impl Status {
     fn run(self) -> Result<ExitCode> {
         let response = http::get(self.url.address()?, "/api/v1/exports")?;
-        ensure!(response.status == 200, "the server returned HTTP status {}", response.status);
+        let list: ExportList = parse_response(&response.body)?;
         if self.json {
-            let json: serde_json::Value =
-                serde_json::from_slice(&response.body).context("cannot parse the server's response")?;
-            print_json(&json)?;
+            print_json(&list)?;
         } else {
-            let response: Response =
-                serde_json::from_slice(&response.body).context("cannot parse the server's response")?;
-            print_line(text(&response.exports).trim_end())?;
+            print_line(text(&list.exports).trim_end())?;
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-fn text(partition_exports: &[PartitionExport]) -> String {
+fn text(partition_exports: &[PartitionExportStatus]) -> String {
     if partition_exports.is_empty() {
         return "no exports are configured; add an [[export]] section to the configuration".to_string();
     }
@@ -103,7 +78,7 @@ fn text(partition_exports: &[PartitionExport]) -> String {
             partition_export.stream.clone(),
             partition_export.partition.to_string(),
             partition_export.topic.clone(),
-            partition_export.state.clone(),
+            cell(&partition_export.state),
             grouped(partition_export.first_offset),
             grouped(partition_export.next_offset),
             grouped(partition_export.acknowledged),
@@ -114,12 +89,12 @@ fn text(partition_exports: &[PartitionExport]) -> String {
     }
     let mut text = grid.render();
     for partition_export in partition_exports {
-        let PartitionExport { export, stream, partition, last_file, .. } = partition_export;
-        if let Some(file) = last_file {
+        let PartitionExportStatus { export, stream, partition, lake, .. } = partition_export;
+        if let Some(file) = lake.as_ref().and_then(|lake| lake.last_file.as_ref()) {
             text.push_str(&format!("\n{export} {stream}:{partition}: the last file is {file}"));
         }
         if let Some(error) =
-            partition_export.last_error.as_deref().filter(|_| partition_export.state != "running")
+            partition_export.last_error.as_deref().filter(|_| partition_export.state != ExportState::Running)
         {
             text.push_str(&format!("\n{export} {stream}:{partition}: {error}"));
         }
@@ -141,7 +116,7 @@ mod tests {
             {"export":"e","mode":"at_least_once","stream":"S","partition":1,"topic":"s","state":"waiting",
              "first_offset":5,"next_offset":3000,"acknowledged":7,"lag_rows":2993,"rows":2,"errors":4,
              "dead_letters":1,"lost_rows":5,"last_error":"1/1 brokers are down"}]}"#;
-        let response: Response = serde_json::from_str(response).unwrap();
+        let response: ExportList = serde_json::from_str(response).unwrap();
         expect![[r#"
             export  stream  partition  topic  state    first   next  acknowledged    lag  dead letters  lost
             e       S               0  s      running      0  1,200         1,200      0             0     0

@@ -1,10 +1,10 @@
 //! The options that select a node, shared by all client commands, and the discovery of the node's ports.
 
 use super::output::print_warning;
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
-use serde::Deserialize;
 use std::{env, net::SocketAddr, str::FromStr, sync::OnceLock, time::Duration};
+use tollgate_api_http_admin::health::{Health, NodeDiscovery};
 use tollgate_client::{
     Connection, Credentials, ServerAddress,
     address::{HTTP_PORT, VOLT_PORT},
@@ -109,27 +109,27 @@ pub(super) struct VoltPort {
     verified: OnceLock<ServerAddress>,
 }
 
-/// The `node` object of the health response, which requires no login.
-#[derive(Deserialize)]
-struct Discovered {
-    instance: u32,
-    host_id: i32,
-    volt_port: u16,
-    #[cfg(feature = "demo")]
-    kafka_port: u16,
+/// Fetches a node's health, which requires no login.
+fn health(node: &ServerAddress) -> Result<Health> {
+    let response = http::get(node, HEALTH_PATH)?;
+    let health = serde_json::from_slice(&response.body).ok();
+    health.with_context(|| format!("{node} did not return a health report: {}", response.error_message()))
 }
 
-fn discover(node: &ServerAddress) -> Result<Discovered> {
-    let response = http::get(node, HEALTH_PATH)?;
-    let health: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
-    match (Discovered::deserialize(&health["node"]), health["status"].as_str()) {
-        (Ok(discovered), _) => Ok(discovered),
-        (_, Some("recovering")) => bail!("{node} is recovering its data; retry later"),
-        (_, Some(_)) => bail!(
-            "{node} does not report its ports; upgrade it, or pass --volt-address HOST:PORT instead of --url"
-        ),
-        (_, None) => bail!("{node} did not return a health report: {}", response.error_message()),
-    }
+/// Returns the HTTP port of the node behind a VoltDB connection.
+fn http_port(connection: &mut Connection) -> Result<u16> {
+    let response = connection.call("@SystemInformation", &["OVERVIEW".into()])?;
+    ensure!(response.is_success(), "@SystemInformation OVERVIEW: {}", response.status_text);
+
+    let table = response.into_first_table();
+    let host_id = i64::from(connection.node().host_id);
+    let mut rows = table.rows.iter().filter(|row| table.integer(row, "HOST_ID") == Some(host_id));
+    let row = rows.find(|row| table.text(row, "KEY") == Some("HTTPPORT"));
+    row.and_then(|row| table.text(row, "VALUE")?.parse().ok()).context("the node reports no HTTP port")
+}
+
+fn discover(node: &ServerAddress) -> Result<NodeDiscovery> {
+    health(node)?.node.with_context(|| format!("{node} is recovering its data; retry later"))
 }
 
 impl VoltPort {
@@ -152,11 +152,31 @@ impl VoltPort {
     }
 
     /// Returns the address given for the VoltDB port of the node at `http`.
-    pub(super) fn explicit(&self, http: &ServerAddress) -> Option<ServerAddress> {
+    fn explicit(&self, http: &ServerAddress) -> Option<ServerAddress> {
         self.volt_address.as_ref().map(|address| match address {
             PortAddress::Port(port) => http.with_port(*port),
             PortAddress::Full(address) => address.with_tls_of(http),
         })
+    }
+
+    /// Returns the node's HTTP address and health. Uses the VoltDB port only if the options name it, to find
+    /// the HTTP port and to verify that both belong to the same node.
+    pub(super) fn locate(&self) -> Result<(ServerAddress, Health)> {
+        let http = match self.direct() {
+            Some(volt) => volt.with_port(http_port(&mut Connection::open(volt)?)?),
+            None => self.url.address()?.clone(),
+        };
+        let health = health(&http)?;
+
+        if let Some(volt) = self.explicit(&http)
+            && let Some(node) = &health.node
+        {
+            let connection = Connection::open(&volt)?;
+            let reached = connection.node();
+            let is_same_node = reached.instance == Some(node.instance) && reached.host_id == node.host_id;
+            ensure!(is_same_node, DifferentNodes { http, volt });
+        }
+        Ok((http, health))
     }
 
     /// Connects and logs in. Each call selects a node again, so that a shell can reconnect after a failure.
@@ -215,7 +235,7 @@ impl VoltPort {
 /// The error for HTTP and VoltDB ports that belong to different nodes.
 #[derive(Debug, thiserror::Error)]
 #[error("{http} and {volt} are different nodes; pass the ports of one node with --url and --volt-address")]
-pub(super) struct DifferentNodes {
-    pub(super) http: ServerAddress,
-    pub(super) volt: ServerAddress,
+struct DifferentNodes {
+    http: ServerAddress,
+    volt: ServerAddress,
 }

@@ -4,6 +4,7 @@
 //! text direction. Every output function in this module escapes such characters.
 
 use anyhow::Result;
+use serde::Serialize;
 use serde_json::{Map, Value as Json, json};
 use std::{
     borrow::Cow,
@@ -39,8 +40,8 @@ pub(super) fn print_line(text: &str) -> Result<()> {
 }
 
 /// Prints one line of JSON. Invisible characters are written as JSON escapes, which preserves the value.
-pub(super) fn print_json(json: &Json) -> Result<()> {
-    write_line(&escape_json(&json.to_string()))
+pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
+    write_line(&escape_json(&serde_json::to_string(value)?))
 }
 
 /// Escapes the invisible characters in one line of JSON.

@@ -6,7 +6,7 @@ use super::{
     output::{counted, grouped, print_line, program},
     time,
 };
-use anyhow::Result;
+use anyhow::{Context, Result};
 use clap::Args;
 use std::{
     path::{Path, PathBuf},
@@ -41,7 +41,7 @@ pub(super) struct Restore {
 impl Restore {
     pub(super) fn run(self) -> Result<ExitCode> {
         let until_us = self.until.as_deref().map(|text| time::parse(text, clock::wall_us())).transpose();
-        let until_us = until_us.map_err(|reason| anyhow::anyhow!("--until: {reason}"))?;
+        let until_us = until_us.context("--until")?;
         let target = target::open_for_read(self.source.location(), &self.source.s3())?;
         let archive = Archive::open(&*target)?;
         let mut bar = Bar::default();

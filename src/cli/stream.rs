@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json, json};
 use std::{process::ExitCode, time::Duration};
+use tollgate_api_http::streams::{StreamColumn, StreamInfo, StreamList};
 use tollgate_client::http;
 use tollgate_schema::suggest::did_you_mean;
 use tollgate_sys::{clock, stop::StopSignal};
@@ -58,32 +59,7 @@ const PAGE_ROWS: usize = 1_000;
 /// Polling interval for `--follow`.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The server's list of streams.
-#[derive(Debug, Deserialize)]
-struct StreamList {
-    streams: Vec<StreamInfo>,
-}
-
-#[derive(Debug, Deserialize)]
-struct StreamInfo {
-    name: String,
-    columns: Vec<Column>,
-    partitions: Vec<Partition>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Column {
-    name: String,
-    #[serde(rename = "type")]
-    column_type: String,
-}
-
-#[derive(Debug, Deserialize)]
-struct Partition {
-    partition: u16,
-}
-
-/// One page of a stream's rows.
+/// One page of a stream's rows. The server's type cannot be deserialized, because it borrows encoded rows.
 #[derive(Debug, Deserialize)]
 struct Page {
     rows: Vec<Row>,
@@ -109,7 +85,7 @@ impl Tail {
         let stop = StopSignal::on_signals()?;
         let listed: StreamList = self.get("/api/v1/streams")?;
         let stream = find(&listed, &self.name)?;
-        let partitions = stream.partitions(self.partition)?;
+        let partitions = partitions(stream, self.partition)?;
         let mut next: Vec<(u16, u64)> =
             partitions.into_iter().map(|partition| (partition, self.from)).collect();
         loop {
@@ -159,7 +135,7 @@ impl Tail {
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
         let response = http::get(self.url.address()?, path)?;
         if response.status != 200 {
-            bail!("the server returned HTTP status {}: {}", response.status, error_text(&response.body));
+            bail!("the server returned HTTP status {}: {}", response.status, response.error_message());
         }
         serde_json::from_slice(&response.body).context("cannot parse the server's response")
     }
@@ -178,15 +154,13 @@ fn find<'a>(listed: &'a StreamList, name: &str) -> Result<&'a StreamInfo> {
     })
 }
 
-impl StreamInfo {
-    /// Returns the requested partition, or all partitions if none was requested.
-    fn partitions(&self, requested: Option<u16>) -> Result<Vec<u16>> {
-        let all = self.partitions.iter().map(|known| known.partition);
-        let Some(requested) = requested else { return Ok(all.collect()) };
-        let last = all.clone().max().unwrap_or(0);
-        ensure!(all.into_iter().any(|known| known == requested), "{} has partitions 0 to {last}", self.name);
-        Ok(vec![requested])
-    }
+/// Returns the requested partition, or all partitions if none was requested.
+fn partitions(stream: &StreamInfo, requested: Option<u16>) -> Result<Vec<u16>> {
+    let all = stream.partitions.iter().map(|known| known.partition);
+    let Some(requested) = requested else { return Ok(all.collect()) };
+    let last = all.clone().max().unwrap_or(0);
+    ensure!(all.into_iter().any(|known| known == requested), "{} has partitions 0 to {last}", stream.name);
+    Ok(vec![requested])
 }
 
 impl Row {
@@ -200,7 +174,7 @@ impl Row {
     }
 
     fn text(&self, partition: u16, stream: &StreamInfo) -> String {
-        let values = stream.columns.iter().filter_map(|Column { name, column_type }| {
+        let values = stream.columns.iter().filter_map(|StreamColumn { name, column_type }| {
             let value = self.values.get(name)?;
             Some(match (value, value.as_i64()) {
                 (Json::String(text), _) => format!("{name}={text:?}"),
@@ -213,24 +187,16 @@ impl Row {
     }
 }
 
-/// Extracts the message from an error response, falling back to the raw body.
-fn error_text(body: &[u8]) -> String {
-    let json: Option<Json> = serde_json::from_slice(body).ok();
-    let text = json.as_ref().and_then(|json| {
-        let error = &json["error"];
-        error.as_str().or(error["message"].as_str()).or(json["message"].as_str()).or(json["detail"].as_str())
-    });
-    text.map_or_else(|| String::from_utf8_lossy(body).trim().to_string(), str::to_string)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use tollgate_api_http::streams::StreamOffsets;
 
     fn listed() -> StreamList {
         serde_json::from_str(
-            r#"{"streams":[{"name":"TRIPS","key":[],"partitions":[{"partition":0,"next_offset":8}],"columns":[
-                {"name":"CARD_ID","type":"INTEGER"},{"name":"NAME","type":"VARCHAR(9)"},
+            r#"{"streams":[{"name":"TRIPS","key":[],
+                "partitions":[{"partition":0,"first_offset":0,"next_offset":8}],
+                "columns":[{"name":"CARD_ID","type":"INTEGER"},{"name":"NAME","type":"VARCHAR(9)"},
                 {"name":"AT","type":"TIMESTAMP"}]}]}"#,
         )
         .unwrap()
@@ -258,7 +224,7 @@ mod tests {
     fn streams_are_found_by_name() {
         let listed = listed();
         assert_eq!(find(&listed, "trips").unwrap().name, "TRIPS");
-        let error = |name: &str| find(&listed, name).unwrap_err().to_string();
+        let error = |name: &str| find(&listed, name).err().unwrap().to_string();
         assert_eq!(error("trip"), "unknown stream trip; did you mean TRIPS?");
         assert_eq!(error("moon"), "unknown stream moon; available streams: TRIPS");
     }
@@ -266,16 +232,10 @@ mod tests {
     #[test]
     fn unknown_partition_error_shows_valid_range() {
         let mut stream = listed().streams.remove(0);
-        stream.partitions = (0..4).map(|partition| Partition { partition }).collect();
-        assert_eq!(stream.partitions(None).unwrap(), [0, 1, 2, 3]);
-        assert_eq!(stream.partitions(Some(3)).unwrap(), [3]);
-        assert_eq!(stream.partitions(Some(9)).unwrap_err().to_string(), "TRIPS has partitions 0 to 3");
-    }
-
-    #[test]
-    fn extracts_error_message_from_body() {
-        assert_eq!(error_text(br#"{"error":"no stream moon"}"#), "no stream moon");
-        assert_eq!(error_text(br#"{"error":{"message":"no stream moon"}}"#), "no stream moon");
-        assert_eq!(error_text(b"busy\n"), "busy");
+        stream.partitions =
+            (0..4).map(|partition| StreamOffsets { partition, first_offset: 0, next_offset: 0 }).collect();
+        assert_eq!(partitions(&stream, None).unwrap(), [0, 1, 2, 3]);
+        assert_eq!(partitions(&stream, Some(3)).unwrap(), [3]);
+        assert_eq!(partitions(&stream, Some(9)).unwrap_err().to_string(), "TRIPS has partitions 0 to 3");
     }
 }

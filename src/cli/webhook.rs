@@ -1,16 +1,24 @@
 //! `tollgate webhook`: webhook management over the HTTP API.
 
-use super::rules::api::{Api, cell, items, path, table};
+use super::rules::api::{Api, cell, path, table};
 use anyhow::Result;
-use clap::{Args, Subcommand, builder::PossibleValue};
-use serde_json::{Value as Json, json};
+use clap::{
+    Args, Subcommand,
+    builder::{PossibleValue, PossibleValuesParser, TypedValueParser},
+};
 use std::process::ExitCode;
+use tollgate_api_http_admin::webhooks::{
+    DeletedWebhook, NewWebhook, SecretRotation, WebhookChanges, WebhookInfo, WebhookPage, WebhookState,
+    WebhookTestResult, WebhookWithSecret,
+};
+use tollgate_casework::webhooks::payload::EventType;
 
-fn event_types() -> [PossibleValue; 2] {
-    [
+fn event_types() -> impl TypedValueParser<Value = EventType> {
+    let names = [
         PossibleValue::new("review.closed").help("Verdicts"),
         PossibleValue::new("finding.created").help("Findings of asynchronous rules"),
-    ]
+    ];
+    PossibleValuesParser::new(names).try_map(|name| serde_json::from_value::<EventType>(name.into()))
 }
 
 /// Manage the webhooks that receive verdicts and findings
@@ -43,7 +51,7 @@ enum Action {
         endpoint: String,
         /// Comma-separated event types to send [default: all]
         #[arg(long, value_delimiter = ',', value_parser = event_types())]
-        events: Option<Vec<String>>,
+        events: Option<Vec<EventType>>,
     },
     /// Change a webhook's URL or event types
     Update {
@@ -54,7 +62,7 @@ enum Action {
         endpoint: Option<String>,
         /// Comma-separated event types to send
         #[arg(long, value_delimiter = ',', value_parser = event_types())]
-        events: Option<Vec<String>>,
+        events: Option<Vec<EventType>>,
     },
     /// Send a test message; exits with code 1 if it is not delivered
     Test(Target),
@@ -78,64 +86,85 @@ enum Action {
 }
 
 impl Target {
-    fn post(&self, operation: &str, request: &Json) -> Result<Json> {
-        self.api.post(&path(&["webhooks", &self.name, operation]), request)
+    fn path(&self, operation: &str) -> String {
+        path(&["webhooks", &self.name, operation])
     }
 
-    fn update(&self, changes: &Json, outcome: &str) -> Result<ExitCode> {
-        let response = self.api.post(&path(&["webhooks", &self.name]), changes)?;
-        self.api.print(&response, |_| format!("{} {outcome}", self.name))
+    fn update(&self, changes: &WebhookChanges, outcome: &str) -> Result<ExitCode> {
+        let webhook: WebhookInfo = self.api.post(&path(&["webhooks", &self.name]), changes)?;
+        self.api.print(&webhook, |_| format!("{} {outcome}", self.name))
     }
 
-    fn print_secret(&self, response: &Json) -> Result<ExitCode> {
-        self.api.print(response, |webhook| {
+    fn print_secret(&self, webhook: &WebhookWithSecret) -> Result<ExitCode> {
+        self.api.print(webhook, |webhook| {
             eprintln!("Store the signing secret of {} now, because it is not shown again.", self.name);
-            cell(&webhook["secret"])
+            cell(&webhook.secret)
         })
     }
 }
 
-fn list(response: &Json) -> String {
-    let all = items(&response["webhooks"]);
-    let columns =
-        ["name", "url", "events", "status", "delivered", "pending", "retrying", "failed", "dropped"];
-    let problems = all.iter().filter(|it| it["status"] != "active").map(|it| {
-        let reason = if it["enabled"] == true { "last_error" } else { "disabled_reason" };
-        format!("\n{}: {}", cell(&it["name"]), cell(&it[reason]))
-    });
-    table(all, &columns) + &String::from_iter(problems)
+fn list(page: &WebhookPage) -> String {
+    let mut text = table(
+        &page.webhooks,
+        &[
+            ("name", |webhook| cell(&webhook.name)),
+            ("url", |webhook| cell(&webhook.url)),
+            ("events", |webhook| cell(&webhook.events)),
+            ("status", |webhook| cell(&webhook.status)),
+            ("delivered", |webhook| cell(&webhook.delivered)),
+            ("pending", |webhook| cell(&webhook.pending)),
+            ("retrying", |webhook| cell(&webhook.retrying)),
+            ("failed", |webhook| cell(&webhook.failed)),
+            ("dropped", |webhook| cell(&webhook.dropped)),
+        ],
+    );
+
+    for webhook in &page.webhooks {
+        let reason = match webhook.status {
+            WebhookState::Active => continue,
+            WebhookState::Failing => &webhook.last_error,
+            WebhookState::Disabled => &webhook.disabled_reason,
+        };
+        text += &format!("\n{}: {}", webhook.name, cell(reason));
+    }
+    text
 }
 
 impl Webhook {
     pub(super) fn run(self) -> Result<ExitCode> {
+        let set_enabled = |enabled| WebhookChanges { enabled: Some(enabled), ..Default::default() };
         match self.action {
             Action::List(api) => api.print(&api.get(&path(&["webhooks"]))?, list),
             Action::Create { target, endpoint, events } => {
-                let request = json!({ "name": target.name, "url": endpoint, "events": events });
+                let request = NewWebhook { name: target.name.clone(), url: endpoint, events };
                 target.print_secret(&target.api.post(&path(&["webhooks"]), &request)?)
             }
             Action::Update { target, endpoint, events } => {
-                target.update(&json!({ "url": endpoint, "events": events }), "updated")
+                target.update(&WebhookChanges { url: endpoint, events, enabled: None }, "updated")
             }
             Action::Test(target) => {
-                let result = target.post("test", &json!({}))?;
-                let (text, code) = match result["failure"].as_str() {
-                    Some(failure) => (format!("not delivered: {failure}"), ExitCode::FAILURE),
-                    None => {
-                        (format!("delivered: HTTP status {}", result["response_status"]), ExitCode::SUCCESS)
-                    }
-                };
-                target.api.print(&result, |_| text).map(|_| code)
+                let result: WebhookTestResult = target.api.post_empty(&target.path("test"))?;
+                target.api.print(&result, |result| match &result.failure {
+                    Some(failure) => format!("not delivered: {failure}"),
+                    None => format!("delivered: HTTP status {}", cell(&result.response_status)),
+                })?;
+                Ok(if result.delivered { ExitCode::SUCCESS } else { ExitCode::FAILURE })
             }
-            Action::Retry(target) => target.api.print(&target.post("retry", &json!({}))?, |it| {
-                format!("{} retrying and {} failed messages are due now", it["retrying"], it["failed"])
-            }),
-            Action::RotateSecret { target, overlap_hours } => target
-                .print_secret(&target.post("rotate-secret", &json!({ "overlap_hours": overlap_hours }))?),
-            Action::Disable(target) => target.update(&json!({ "enabled": false }), "is disabled"),
-            Action::Enable(target) => target.update(&json!({ "enabled": true }), "is enabled"),
+            Action::Retry(target) => {
+                let webhook = target.api.post_empty(&target.path("retry"))?;
+                target.api.print(&webhook, |WebhookInfo { retrying, failed, .. }| {
+                    format!("{retrying} retrying and {failed} failed messages are due now")
+                })
+            }
+            Action::RotateSecret { target, overlap_hours } => {
+                let request = SecretRotation { overlap_hours: Some(overlap_hours) };
+                target.print_secret(&target.api.post(&target.path("rotate-secret"), &request)?)
+            }
+            Action::Disable(target) => target.update(&set_enabled(false), "is disabled"),
+            Action::Enable(target) => target.update(&set_enabled(true), "is enabled"),
             Action::Remove(Target { name, api }) => {
-                api.print(&api.delete(&path(&["webhooks", &name]))?, |_| format!("{name} removed"))
+                let deleted: DeletedWebhook = api.delete(&path(&["webhooks", &name]))?;
+                api.print(&deleted, |_| format!("{name} removed"))
             }
         }
     }

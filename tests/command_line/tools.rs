@@ -116,13 +116,15 @@ fn status_of_recovering_server() {
         let (mut stream, _) = listener.accept().unwrap();
         let mut request = BufReader::new(stream.try_clone().unwrap()).lines();
         assert!(request.any(|line| line.unwrap().is_empty()), "a request ends with an empty line");
-        let body = r#"{"status":"recovering","progress":{"blocks":7}}"#;
+        let body = r#"{"status":"recovering","deciding":false,"timestamp":"","timestamp_us":1,
+            "version":"1.2","uptime_s":3,"partitions":[],"recovery":{"applied_bytes":7,"total_bytes":9}}"#;
         write!(stream, "HTTP/1.1 503 Service Unavailable\r\ncontent-length: {}\r\n\r\n{body}", body.len())
             .unwrap();
     });
     let directory = tempfile::tempdir().unwrap();
     let status = run(directory.path(), &["status", "--http", &http, "--server", "127.0.0.1:1"]);
-    assert_eq!(status.out, format!("{http}  recovering: not accepting calls yet, blocks 7\n"));
+    let details = "version 1.2, up 3 s, applied_bytes 7, total_bytes 9";
+    assert_eq!(status.out, format!("{http}  recovering: not accepting calls yet, {details}\n"));
     assert_eq!((status.code, status.err.as_str()), (1, ""));
     responder.join().unwrap();
 }
@@ -343,6 +345,7 @@ fn status(fixture: &Fixture) {
     assert!(status.out.contains("CARD_EVENTS") && status.out.contains("ValidateEntry"), "{status:?}");
     let status = fixture.run(&["status", "--json"]).json();
     assert_eq!(status["health"]["status"], json!("ok"));
+    assert_eq!(status["partitioncount"][0]["PARTITION_COUNT"], 4);
     assert_eq!(fixture.run(&["call", "@Pause"]).code, 0);
     let status = fixture.run(&["status"]);
     assert!(status.code == 0 && status.out.contains("  paused: writes are rejected"), "{status:?}");

@@ -340,12 +340,12 @@ impl Backtest<'_> {
     }
 
     /// Returns the declines per million decisions for each rule that can be guarded.
-    fn expected_declines(&self, policy: &Policy, comparison: &Comparison) -> BTreeMap<String, u64> {
+    fn expected_declines(&self, policy: &Policy, comparison: &Comparison) -> BTreeMap<String, u32> {
         let rate = |name: &str| {
             (comparison.after.rule(name).declines * 1_000_000).checked_div(comparison.after.decisions())
         };
         let rules = guards::guardable_rules(policy, self.active).into_iter();
-        rules.filter_map(|rule| Some((rule.to_string(), rate(rule)?))).collect()
+        rules.filter_map(|rule| Some((rule.to_string(), rate(rule)? as u32))).collect()
     }
 }
 

@@ -24,7 +24,7 @@ const SCAN_BYTES_MAX: usize = 4 << 20;
 
 /// The decisions with which a backtest compares its results: the `recorded` ones, or those that the `active`
 /// version makes for the same events.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum Baseline {
     #[default]

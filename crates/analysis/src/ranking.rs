@@ -6,8 +6,9 @@
 
 use crate::spill::{Scratch, Sorted, Sorter, ordered, signed};
 use rustc_hash::FxHashSet;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, rc::Rc};
+use tollgate_casework::responses::nan_if_null;
 use tollgate_rules::model::iso;
 use tollgate_schema::timestamp::MICROS_PER_DAY;
 use utoipa::ToSchema;
@@ -19,7 +20,7 @@ const FLAGGED_FRACTIONS: [f64; 10] = [0.0005, 0.001, 0.002, 0.005, 0.01, 0.02, 0
 const CURVE_STEP: f64 = 0.01;
 
 /// The ranking performance of one score. Events without a fraud label count as genuine.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ScorePerformance {
     /// A model's name, `decision.score`, or `decision.outcome` for a policy that has neither. Outcomes rank
     /// from 0 (accept) to 3 (block).
@@ -48,7 +49,7 @@ pub struct ScorePerformance {
 }
 
 /// The precision at k of one day in UTC.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct DailyPrecision {
     /// The date, such as `2026-03-02`.
     pub day: String,
@@ -60,11 +61,13 @@ pub struct DailyPrecision {
 }
 
 /// The effect of flagging every event whose score is at least `threshold`.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ThresholdMetrics {
+    #[serde(deserialize_with = "nan_if_null")]
     pub threshold: f64,
     pub flagged: u64,
     /// The review load: flagged events per day that has events.
+    #[serde(deserialize_with = "nan_if_null")]
     pub flagged_per_day: f64,
     /// The number of flagged events that are fraud.
     pub frauds: u64,
@@ -72,15 +75,18 @@ pub struct ThresholdMetrics {
     /// The fraction of fraudulent events that are flagged, or null if there are none.
     pub recall: Option<f64>,
     /// The amount of the flagged fraud.
+    #[serde(deserialize_with = "nan_if_null")]
     pub fraud_money: f64,
     /// The amount of the fraud that is not flagged.
+    #[serde(deserialize_with = "nan_if_null")]
     pub missed_money: f64,
     /// The amount of the flagged genuine events.
+    #[serde(deserialize_with = "nan_if_null")]
     pub genuine_money: f64,
 }
 
 /// A point on the precision-recall and ROC curves.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct CurvePoint {
     pub precision: f64,
     pub recall: f64,
@@ -330,6 +336,16 @@ mod tests {
             scored.push(ScoredEvent { score, money: 10.0, entity, day, is_fraud });
         }
         measure(String::new(), scored, k, 3.0)
+    }
+
+    #[test]
+    fn infinite_amounts_do_not_prevent_deserialization() {
+        let mut result = run(&[(0, 1, 5.0, true)], 1);
+        result.thresholds[0].fraud_money = f64::INFINITY;
+
+        let json = serde_json::to_string(&result).unwrap();
+        let read: ScorePerformance = serde_json::from_str(&json).unwrap();
+        assert!(read.thresholds[0].fraud_money.is_nan());
     }
 
     #[test]

@@ -1,13 +1,13 @@
 //! The results of backtests and reports, as the HTTP API returns them.
 
 use crate::ranking::ScorePerformance;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tollgate_casework::responses::Numeric;
 use tollgate_rules::runtime::guards::ByRule;
 use utoipa::ToSchema;
 
 /// The result of a backtest.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct BacktestResult {
     /// The ID for listing the changed decisions. Present only if they were stored.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -16,14 +16,14 @@ pub struct BacktestResult {
     pub policies: Vec<PolicyBacktest>,
     /// The expected declines per million decisions, by policy and rule. Pass this as `guard.rules` when you
     /// deploy the pack.
-    #[schema(value_type = BTreeMap<String, BTreeMap<String, u64>>)]
-    pub guards: ByRule<u64>,
+    #[schema(value_type = BTreeMap<String, BTreeMap<String, u32>>)]
+    pub guards: ByRule<u32>,
     /// The ways in which the result may be incomplete.
     pub warnings: Vec<String>,
 }
 
 /// The backtest result of one policy.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PolicyBacktest {
     #[serde(flatten)]
     pub comparison: RulesetComparison,
@@ -39,14 +39,14 @@ pub struct PolicyBacktest {
 }
 
 /// The performance report of a pack.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PackReport {
     pub pack: String,
     pub policies: Vec<PolicyReport>,
 }
 
 /// The performance report of one policy.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct PolicyReport {
     pub policy: String,
     /// The number of imported events, which are not counted because no rule decided them.
@@ -69,7 +69,7 @@ pub struct PolicyReport {
 }
 
 /// The performance of one version of a policy.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct VersionPerformance {
     #[serde(flatten)]
     pub performance: PolicyPerformance,
@@ -78,7 +78,7 @@ pub struct VersionPerformance {
 }
 
 /// A comparison of the actual decisions with those of a shadow version.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ShadowComparison {
     #[serde(flatten)]
     pub comparison: RulesetComparison,
@@ -87,7 +87,7 @@ pub struct ShadowComparison {
 }
 
 /// A comparison of the actual decisions with the results of other rules on the same events.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RulesetComparison {
     /// The performance of the actual decisions.
     pub before: PolicyPerformance,
@@ -97,7 +97,7 @@ pub struct RulesetComparison {
 }
 
 /// The performance of a policy on a set of events.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct PolicyPerformance {
     /// The time of the first event.
     pub from: Option<String>,
@@ -120,7 +120,7 @@ pub struct PolicyPerformance {
 }
 
 /// The events with one outcome and currency.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct OutcomePerformance {
     pub outcome: String,
     /// The currency, or null if the policy declares none.
@@ -135,7 +135,7 @@ pub struct OutcomePerformance {
 }
 
 /// The fraud detection metrics of a set of matched events.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct DetectionMetrics {
     /// The number of matched events.
     pub hits: u64,
@@ -154,7 +154,7 @@ pub struct DetectionMetrics {
 }
 
 /// The performance of one rule.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct RulePerformance {
     #[serde(flatten)]
     pub metrics: DetectionMetrics,
@@ -164,7 +164,7 @@ pub struct RulePerformance {
 }
 
 /// The events whose action would change from one value to another.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ActionChange {
     /// The actual action.
     pub from: String,
@@ -181,7 +181,7 @@ pub struct ActionChange {
 }
 
 /// The totals of the events with one label.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct LabelTotal {
     /// The label, or null for unlabeled events.
     pub label: Option<String>,
@@ -191,7 +191,7 @@ pub struct LabelTotal {
 }
 
 /// A reference to an event.
-#[derive(Clone, Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ExampleEvent {
     /// The event ID, or the decision ID if the event has none.
     pub id: String,
@@ -203,7 +203,7 @@ pub struct ExampleEvent {
 }
 
 /// The number of reviews in each state, and the performance of each reviewer.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReviewQueueStats {
     pub open: u64,
     pub claimed: u64,
@@ -214,7 +214,7 @@ pub struct ReviewQueueStats {
 }
 
 /// The performance of one reviewer.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReviewerStats {
     pub reviewer: String,
     /// The number of closed reviews.

@@ -5,7 +5,7 @@ use crate::{
     metrics::Sample,
     ranking::{self, ScorePerformance, ScoredEvent, ScoredEvents, UNSCORED},
 };
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, num::NonZeroUsize, rc::Rc};
 use tollgate_cel::{Kind, Observations};
 use tollgate_procedures::{abort::Abort, transaction::Outcome};
@@ -16,7 +16,7 @@ use utoipa::ToSchema;
 const DEFAULT_TOP_K: usize = 100;
 
 /// Options for the ranking metrics of a backtest or report.
-#[derive(Clone, Debug, Default, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RankingOptions {
     /// The k of precision at k. Defaults to the policy's review capacity per day, or 100.

@@ -40,36 +40,36 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// A user account.
-#[derive(Serialize, ToSchema)]
-struct UserInfo {
-    name: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct UserInfo {
+    pub name: String,
     /// Distinguishes users that have had the same name. Null for a configured user.
     #[schema(required)]
-    id: Option<i64>,
-    roles: Vec<String>,
-    disabled: bool,
+    pub id: Option<i64>,
+    pub roles: Vec<String>,
+    pub disabled: bool,
     /// False if the user authenticates only with a certificate or single sign-on.
-    has_password: bool,
+    pub has_password: bool,
     /// Whether the user is defined in the configuration file, and so cannot be changed at runtime.
-    configured: bool,
+    pub configured: bool,
 }
 
 /// A role and its grants.
-#[derive(Serialize, ToSchema)]
-struct RoleInfo {
-    name: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RoleInfo {
+    pub name: String,
     #[schema(value_type = Vec<String>)]
-    grants: Vec<Grant>,
+    pub grants: Vec<Grant>,
     /// Whether the role is built in or declared in the schema.
-    built_in: bool,
+    pub built_in: bool,
 }
 
 /// The confirmation that a user, role or API key no longer exists.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct RemovedAccount {
-    pub(crate) name: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RemovedAccount {
+    pub name: String,
     /// Always true.
-    pub(crate) removed: bool,
+    pub removed: bool,
 }
 
 fn user(accounts: &Accounts, name: &str) -> Option<UserInfo> {
@@ -92,10 +92,10 @@ fn removed_concurrently(name: &str) -> ApiError {
     ApiError::not_found(format!("{name} was saved, but another request has since removed it"))
 }
 
-#[derive(Serialize, ToSchema)]
-struct UserList {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct UserList {
     /// The users, ordered by name.
-    users: Vec<UserInfo>,
+    pub users: Vec<UserInfo>,
 }
 
 /// List users
@@ -106,11 +106,11 @@ async fn users(State(context): AppState) -> Json<UserList> {
     Json(UserList { users: accounts.users.keys().filter_map(|name| user(&accounts, name)).collect() })
 }
 
-#[derive(Serialize, ToSchema)]
-struct RoleList {
-    roles: Vec<RoleInfo>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RoleList {
+    pub roles: Vec<RoleInfo>,
     /// The permissions that a role can be granted.
-    permissions: Vec<String>,
+    pub permissions: Vec<String>,
 }
 
 /// List roles and available permissions
@@ -125,15 +125,15 @@ async fn roles(State(context): AppState) -> Json<RoleList> {
 }
 
 /// Changes to a user. Omitted fields keep their values.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct UserChange {
+pub struct UserChange {
     /// At least 12 characters.
     #[schema(format = Password)]
-    password: Option<String>,
+    pub password: Option<String>,
     /// The complete list of roles.
-    roles: Option<Vec<String>>,
-    disabled: Option<bool>,
+    pub roles: Option<Vec<String>>,
+    pub disabled: Option<bool>,
 }
 
 /// Create or update a user
@@ -182,12 +182,12 @@ async fn remove_user(
     Ok(Json(RemovedAccount { name, removed: true }))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct RoleChange {
+pub struct RoleChange {
     /// Permissions such as `SQLREAD`, `call:PROCEDURE`, `read:TOPIC` or `write:TOPIC`.
     #[schema(value_type = Vec<String>)]
-    grants: Vec<Grant>,
+    pub grants: Vec<Grant>,
 }
 
 /// Create a role or replace its grants
@@ -233,22 +233,29 @@ struct Page {
 }
 
 /// A row of the audit log.
-#[derive(Serialize, ToSchema)]
-struct AuditLogRow {
-    serial: u64,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct AuditLogRow {
+    pub serial: u64,
     /// Microseconds since the Unix epoch.
-    at_us: i64,
+    pub at_us: i64,
     /// The type of the event, such as `login`, `refusal` or `change`.
-    kind: String,
-    user_name: String,
+    pub kind: String,
+    pub user_name: String,
     /// The port that the client used, its address, and the node that it connected to.
-    origin: String,
+    pub origin: String,
     /// The description of the event.
-    subject: String,
+    pub subject: String,
     /// The hash of the previous row.
-    previous: String,
+    pub previous: String,
     /// The SHA-256 of the other fields.
-    hash: String,
+    pub hash: String,
+}
+
+impl From<AuditLogRow> for AuditRow {
+    fn from(row: AuditLogRow) -> AuditRow {
+        let AuditLogRow { serial, at_us, kind, user_name, origin, subject, previous, hash } = row;
+        AuditRow { serial, event: AuditEvent { at_us, kind, user_name, origin, subject }, previous, hash }
+    }
 }
 
 impl From<AuditRow> for AuditLogRow {
@@ -258,10 +265,10 @@ impl From<AuditRow> for AuditLogRow {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct AuditLogPage {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct AuditLogPage {
     /// The rows, oldest first.
-    rows: Vec<AuditLogRow>,
+    pub rows: Vec<AuditLogRow>,
 }
 
 /// Read the audit log

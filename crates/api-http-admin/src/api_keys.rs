@@ -34,20 +34,20 @@ pub(crate) fn routes() -> Routes {
 }
 
 /// An API key without its secret.
-#[derive(Serialize, ToSchema)]
-struct ApiKeyInfo {
-    name: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ApiKeyInfo {
+    pub name: String,
     /// The key's user name, for password logins and in the audit log.
-    user: String,
-    roles: Vec<String>,
+    pub user: String,
+    pub roles: Vec<String>,
     /// The user who created the key.
-    created_by: String,
+    pub created_by: String,
     #[schema(format = DateTime)]
-    created_at: String,
+    pub created_at: String,
     /// Null if the key never expires.
     #[schema(required, format = DateTime)]
-    expires_at: Option<String>,
-    expired: bool,
+    pub expires_at: Option<String>,
+    pub expired: bool,
 }
 
 impl ApiKeyInfo {
@@ -64,10 +64,10 @@ impl ApiKeyInfo {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct ApiKeyList {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ApiKeyList {
     /// The keys that have not been revoked, ordered by name.
-    api_keys: Vec<ApiKeyInfo>,
+    pub api_keys: Vec<ApiKeyInfo>,
 }
 
 /// List API keys
@@ -80,20 +80,20 @@ async fn list(State(context): AppState) -> Json<ApiKeyList> {
     })
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ApiKeyRequest {
+pub struct ApiKeyRequest {
     /// Up to 64 ASCII letters, digits and `-_.`.
-    name: String,
+    pub name: String,
     /// At least one role.
     #[schema(value_type = Vec<String>)]
-    roles: BTreeSet<String>,
+    pub roles: BTreeSet<String>,
     /// The key's lifetime, such as `90d`. By default, a key never expires.
     #[schema(value_type = Option<String>)]
-    expires_in: Option<DurationArg>,
+    pub expires_in: Option<DurationArg>,
     /// The expiry time, as an alternative to `expires_in`.
     #[schema(value_type = Option<String>, format = DateTime)]
-    expires_at: Option<TimestampArg>,
+    pub expires_at: Option<TimestampArg>,
 }
 
 impl ApiKeyRequest {
@@ -117,12 +117,12 @@ impl ApiKeyRequest {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct CreatedApiKey {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct CreatedApiKey {
     #[serde(flatten)]
-    info: ApiKeyInfo,
+    pub info: ApiKeyInfo,
     /// The secret to send as a bearer token. It cannot be retrieved later.
-    key: String,
+    pub key: String,
 }
 
 /// Create an API key

@@ -184,19 +184,19 @@ async fn statement(
 }
 
 /// A manual ledger entry.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct NewLedgerEntry {
+pub struct NewLedgerEntry {
     /// The points to add. The default is 1.
     #[schema(value_type = Option<u32>, minimum = 1)]
-    points: Option<NonZeroU32>,
+    pub points: Option<NonZeroU32>,
     /// The entry's lifetime, such as `7d`. The default is the ledger's.
     #[schema(value_type = Option<String>)]
-    lasts: Option<DurationArg>,
-    reason: Option<String>,
+    pub lasts: Option<DurationArg>,
+    pub reason: Option<String>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
 }
 
 /// Add points or a tag
@@ -228,15 +228,15 @@ async fn add_entry(
 }
 
 /// The ledger entries to appeal, uphold or revoke.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct LedgerDisputeRequest {
+pub struct LedgerDisputeRequest {
     /// The entry ID. The default is all active or appealed entries.
-    entry: Option<String>,
-    reason: Option<String>,
+    pub entry: Option<String>,
+    pub reason: Option<String>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
 }
 
 /// Appeal ledger entries
@@ -309,21 +309,21 @@ async fn dispute(
 }
 
 /// The suppressions that replace a holder's current ones.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct SuppressionRequest {
+pub struct SuppressionRequest {
     /// The key of the policy's first entity.
-    holder: String,
+    pub holder: String,
     /// The rules to suppress. The default is all suppressible rules.
     #[serde(default)]
-    rules: Vec<String>,
+    pub rules: Vec<String>,
     /// The duration, such as `1h`. Use `0s` to end the holder's suppressions.
     #[schema(value_type = String)]
-    lasts: DurationArg,
-    reason: Option<String>,
+    pub lasts: DurationArg,
+    pub reason: Option<String>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
 }
 
 /// The suppressions to return.
@@ -382,41 +382,41 @@ async fn suppress(
 }
 
 /// The actual outcomes of past events.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct LabelRequest {
+pub struct LabelRequest {
     /// The column to set. The default is the policy's label column.
-    column: Option<String>,
+    pub column: Option<String>,
     /// Arrays of event ID, label and, optionally, the time at which the label became known and the key of the
     /// event's first entity. A null label removes the current one.
     #[schema(value_type = Vec<Vec<serde_json::Value>>)]
-    labels: Vec<LabelEntry>,
+    pub labels: Vec<LabelEntry>,
     /// The time from an event until its label became known, such as `7d`, for labels without their own time.
     #[schema(value_type = Option<String>)]
-    delay: Option<DurationArg>,
+    pub delay: Option<DurationArg>,
 }
 
 /// An event ID, its label, the time of the label, and an entity key.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(expecting = "[id, label], [id, label, known_at] or [id, label, known_at, key]")]
-struct LabelEntry(
-    String,
-    Option<LabelValue>,
-    #[serde(default)] Option<TimestampArg>,
-    #[serde(default)] Option<String>,
+pub struct LabelEntry(
+    pub String,
+    pub Option<LabelValue>,
+    #[serde(default)] pub Option<TimestampArg>,
+    #[serde(default)] pub Option<String>,
 );
 
 /// The result of labeling events.
-#[derive(Serialize, ToSchema)]
-struct LabelResult {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct LabelResult {
     /// The number of events labeled.
     #[serde(rename = "labelled")]
-    labeled: usize,
+    pub labeled: usize,
     /// The IDs that match no event.
-    unknown: Vec<String>,
+    pub unknown: Vec<String>,
     /// The IDs that match several events, which were not labeled.
-    ambiguous: Vec<String>,
-    warnings: Vec<String>,
+    pub ambiguous: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Label events with their actual outcomes
@@ -503,18 +503,18 @@ async fn reviews(
 }
 
 /// A change to the state of a review.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ReviewRequest {
+pub struct ReviewRequest {
     /// The event or decision ID. Omit it to claim the next review.
-    id: Option<String>,
-    state: ReviewState,
+    pub id: Option<String>,
+    pub state: ReviewState,
     /// The reviewer. Required if authentication is disabled, and ignored otherwise.
     #[schema(value_type = Option<String>)]
-    reviewer: Option<Author>,
+    pub reviewer: Option<Author>,
     /// The label for the event. Required to close a review, and not allowed otherwise.
-    verdict: Option<String>,
-    note: Option<String>,
+    pub verdict: Option<String>,
+    pub note: Option<String>,
 }
 
 /// Claim, release or close a review

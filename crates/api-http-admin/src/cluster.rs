@@ -3,7 +3,7 @@
 
 use crate::{AdminContext, arguments::JsonBody, error::ApiError};
 use axum::{Json, extract::State, http::StatusCode};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Duration};
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_cluster::consensus::{Consensus, TICK_MS};
@@ -15,11 +15,11 @@ use utoipa::ToSchema;
 
 type ReportResult = Result<Json<ClusterReport>, ApiError>;
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct NodeSelector {
+pub struct NodeSelector {
     /// The name of a node. A transfer chooses one if you omit it.
-    node: Option<String>,
+    pub node: Option<String>,
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {

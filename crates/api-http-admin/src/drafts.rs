@@ -252,17 +252,17 @@ async fn show(State(context): AppState, Path(path): Path<DraftPath>) -> Result<J
 }
 
 /// The new contents of a draft.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct DraftUpdate {
+pub struct DraftUpdate {
     /// The contents of all files by name. They do not have to compile.
-    files: BTreeMap<String, String>,
-    base: VersionReference,
+    pub files: BTreeMap<String, String>,
+    pub base: VersionReference,
     /// The revision to replace. Omit it to create the draft.
-    revision: Option<i64>,
+    pub revision: Option<i64>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
 }
 
 /// Create or replace a draft

@@ -2,15 +2,15 @@
 
 use crate::AdminContext;
 use axum::{Json, extract::State};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_services::status::exports::PartitionExportStatus;
 use utoipa::ToSchema;
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct ExportList {
-    exports: Vec<PartitionExportStatus>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ExportList {
+    pub exports: Vec<PartitionExportStatus>,
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {

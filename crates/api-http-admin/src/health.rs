@@ -5,7 +5,7 @@
 
 use crate::AdminContext;
 use axum::{Json, extract::State, http::StatusCode};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_api_http::{route, routing::Routes};
 use tollgate_node::runtime::{
@@ -16,54 +16,54 @@ use tollgate_services::status::service::{ServiceState, ServiceStatus};
 use tollgate_sys::clock;
 use utoipa::ToSchema;
 
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Health {
-    status: ServiceState,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct Health {
+    pub status: ServiceState,
     /// Whether decisions are being made for this node's clients.
-    deciding: bool,
+    pub deciding: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
-    outage: Option<String>,
+    pub outage: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    progress_problem: Option<&'static str>,
+    pub progress_problem: Option<String>,
     #[serde(flatten)]
-    time: NodeTime,
-    version: &'static str,
-    uptime_s: u64,
-    partitions: Vec<PartitionRole>,
+    pub time: NodeTime,
+    pub version: String,
+    pub uptime_s: u64,
+    pub partitions: Vec<PartitionRole>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    writes_refused: Option<String>,
+    pub writes_refused: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    clock_warning: Option<String>,
+    pub clock_warning: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    recovery: Option<Recovery>,
+    pub recovery: Option<Recovery>,
     /// Calls that have blocked their partitions for at least one second.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    long_calls: Vec<LongCall>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub long_calls: Vec<LongCall>,
     /// Absent during recovery.
     #[serde(skip_serializing_if = "Option::is_none")]
-    node: Option<NodeDiscovery>,
+    pub node: Option<NodeDiscovery>,
 }
 
 /// The node's other ports, and the identity that its VoltDB port reports at login.
-#[derive(Serialize, ToSchema)]
-struct NodeDiscovery {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct NodeDiscovery {
     /// A random ID of the cluster, or of a standalone node's process.
     #[schema(format = Int64)]
-    instance: u32,
+    pub instance: u32,
     /// VoltDB host ID within the cluster.
-    host_id: i32,
-    volt_port: u16,
-    kafka_port: u16,
+    pub host_id: i32,
+    pub volt_port: u16,
+    pub kafka_port: u16,
 }
 
 /// The node's clock.
-#[derive(Serialize, ToSchema)]
-struct NodeTime {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct NodeTime {
     /// Formatted as in decision responses, for compatibility with the assessment service that this API
     /// replaces.
-    timestamp: String,
+    pub timestamp: String,
     /// Microseconds since the Unix epoch.
-    timestamp_us: i64,
+    pub timestamp_us: i64,
 }
 
 impl NodeTime {
@@ -74,12 +74,12 @@ impl NodeTime {
 }
 
 /// The progress of WAL replay.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = RecoveryProgress)]
-struct Recovery {
-    applied_bytes: u64,
+pub struct Recovery {
+    pub applied_bytes: u64,
     /// Zero while the WAL is still being read.
-    total_bytes: u64,
+    pub total_bytes: u64,
 }
 
 pub(crate) fn routes() -> Routes<Arc<AdminContext>> {
@@ -101,9 +101,9 @@ async fn show(State(context): State<Arc<AdminContext>>) -> (StatusCode, Json<Hea
         status: service.state,
         deciding: service.outage.is_none(),
         outage: service.outage,
-        progress_problem: service.progress_problem,
+        progress_problem: service.progress_problem.map(str::to_string),
         time: NodeTime::now(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_string(),
         uptime_s: service.uptime_s,
         partitions: service.partitions,
         writes_refused: service.writes_refused,
@@ -130,7 +130,7 @@ pub(crate) async fn show_recovering(
         outage: Some("this node is recovering its data".to_string()),
         progress_problem: None,
         time: NodeTime::now(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: env!("CARGO_PKG_VERSION").to_string(),
         uptime_s: progress.started.elapsed().as_secs(),
         partitions: Vec::new(),
         writes_refused: None,

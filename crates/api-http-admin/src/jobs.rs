@@ -3,7 +3,7 @@
 //! The response is newline-delimited JSON: `progress` lines, followed by the result or an `error`.
 
 mod changes;
-mod training;
+pub mod training;
 
 use crate::{
     HttpContext,
@@ -77,29 +77,29 @@ fn period(since: Option<TimestampArg>, until: Option<TimestampArg>) -> Period {
 }
 
 /// The rules and period of a backtest.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct BacktestRequest {
+pub struct BacktestRequest {
     /// The file contents by name. If empty, each event is evaluated with the rules that decided it.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
     /// Whether to reinstate demoted rules.
     #[serde(default)]
-    reinstate: bool,
+    pub reinstate: bool,
     /// The earliest event time to include.
     #[schema(value_type = Option<String>)]
-    since: Option<TimestampArg>,
+    pub since: Option<TimestampArg>,
     /// The event time at which to stop, exclusive.
     #[schema(value_type = Option<String>)]
-    until: Option<TimestampArg>,
+    pub until: Option<TimestampArg>,
     #[serde(default)]
-    ranking: RankingOptions,
+    pub ranking: RankingOptions,
     #[serde(default)]
-    baseline: Baseline,
+    pub baseline: Baseline,
     /// Whether to store the changed decisions for up to an hour, under the `id` in the result.
     #[serde(default)]
-    store_changes: bool,
+    pub store_changes: bool,
 }
 
 /// Backtest rules against past events
@@ -141,17 +141,17 @@ async fn backtest(
 }
 
 /// The period of a report.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ReportRequest {
+pub struct ReportRequest {
     /// The earliest event time to include.
     #[schema(value_type = Option<String>)]
-    since: Option<TimestampArg>,
+    pub since: Option<TimestampArg>,
     /// The event time at which to stop, exclusive.
     #[schema(value_type = Option<String>)]
-    until: Option<TimestampArg>,
+    pub until: Option<TimestampArg>,
     #[serde(default)]
-    ranking: RankingOptions,
+    pub ranking: RankingOptions,
 }
 
 /// Report the performance of each rule

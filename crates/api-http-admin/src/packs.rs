@@ -41,7 +41,7 @@ use tollgate_services::rules::{
 use utoipa::ToSchema;
 
 /// File contents by file name.
-pub(crate) type Files = BTreeMap<String, String>;
+pub type Files = BTreeMap<String, String>;
 
 type AppState = State<Arc<HttpContext>>;
 
@@ -93,29 +93,29 @@ pub(crate) fn candidate(name: String, files: Files) -> Result<PackDef, ApiError>
 }
 
 /// The active rule packs.
-#[derive(Serialize, ToSchema)]
-struct PackList {
-    packs: Vec<ActivePack>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PackList {
+    pub packs: Vec<ActivePack>,
     /// Whether rule changes require approval by a second user.
-    four_eyes: bool,
+    pub four_eyes: bool,
 }
 
 /// The active version of a pack.
-#[derive(Serialize, ToSchema)]
-struct ActivePack {
-    pack: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ActivePack {
+    pub pack: String,
     /// The version, as 16 hexadecimal digits.
-    ruleset: String,
+    pub ruleset: String,
     /// The version number, starting at 1.
-    version: Option<u32>,
+    pub version: Option<u32>,
     /// The version that runs in shadow mode.
-    shadow: Option<String>,
-    guards: Vec<RuleGuard>,
+    pub shadow: Option<String>,
+    pub guards: Vec<RuleGuard>,
     /// The policy names.
-    policies: Vec<String>,
+    pub policies: Vec<String>,
     /// The file contents by name.
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
 }
 
 /// List active rule packs
@@ -204,29 +204,29 @@ fn parse_bases(bases: &[String]) -> Result<Vec<Ruleset>, ApiError> {
 }
 
 /// The origin of a local copy of a pack.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PullRequest {
+pub struct PullRequest {
     /// The versions that the copy has been based on, oldest first.
     #[serde(default)]
-    bases: Vec<String>,
-    ruleset: Option<VersionReference>,
+    pub bases: Vec<String>,
+    pub ruleset: Option<VersionReference>,
 }
 
 /// The active version of a pack, and the base for merging it into a local copy.
-#[derive(Serialize, ToSchema)]
-struct PullResult {
-    pack: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PullResult {
+    pub pack: String,
     /// The requested version, which defaults to the active one.
-    ruleset: String,
+    pub ruleset: String,
     /// The version number, or null if the ruleset has never been active.
-    version: Option<u32>,
+    pub version: Option<u32>,
     /// The file contents by name.
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
     /// The files of the last of `bases` that has been active on this server. Empty if there is none.
     #[schema(value_type = BTreeMap<String, String>)]
-    base_files: Files,
+    pub base_files: Files,
 }
 
 /// Get the deployed files and the base of a local copy
@@ -260,16 +260,16 @@ async fn pull(
 }
 
 /// A guard, which demotes a rule that declines far more events than its backtest predicted.
-#[derive(Serialize, ToSchema)]
-struct RuleGuard {
-    policy: String,
-    rule: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RuleGuard {
+    pub policy: String,
+    pub rule: String,
     /// The predicted percentage of decisions that the rule declines.
-    expected_percent: f64,
+    pub expected_percent: f64,
     /// The end of the guard period.
-    guarded_until: String,
+    pub guarded_until: String,
     /// Whether the rule was demoted, so that it no longer affects decisions.
-    demoted: bool,
+    pub demoted: bool,
 }
 
 fn guards_of(pack: &PackDef) -> Vec<RuleGuard> {
@@ -310,19 +310,19 @@ async fn deploy_request(
 }
 
 /// The result of a deployment or rollback.
-#[derive(Serialize, ToSchema)]
-struct DeployResult {
-    pack: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct DeployResult {
+    pub pack: String,
     /// The version that was activated or proposed.
-    ruleset: String,
+    pub ruleset: String,
     /// The version number, or null if the ruleset has never been active.
-    version: Option<u32>,
+    pub version: Option<u32>,
     /// The version that was active before the request, or null for a new pack.
-    before: Option<String>,
+    pub before: Option<String>,
     /// Whether the change awaits approval by a second user.
-    proposal: bool,
-    guards: Vec<RuleGuard>,
-    warnings: Vec<String>,
+    pub proposal: bool,
+    pub guards: Vec<RuleGuard>,
+    pub warnings: Vec<String>,
 }
 
 async fn deploy_response(
@@ -347,42 +347,42 @@ async fn deploy_response(
 }
 
 /// A pack to deploy.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PackDeployment {
+pub struct PackDeployment {
     /// The file contents by name.
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
     /// A note for the deployment history.
-    note: Option<String>,
-    guard: Option<GuardSettings>,
+    pub note: Option<String>,
+    pub guard: Option<GuardSettings>,
     /// Whether to reinstate demoted rules.
     #[serde(default)]
-    reinstate: bool,
+    pub reinstate: bool,
     /// The versions that the files have been based on, oldest first. If present, the deployment fails if it
     /// would overwrite changes made since then.
-    bases: Option<Vec<String>>,
+    pub bases: Option<Vec<String>>,
     /// Whether to deploy despite such a conflict.
     #[serde(default)]
-    force: bool,
+    pub force: bool,
     /// Whether to deploy without running the pack's test cases.
     #[serde(default)]
-    skip_tests: bool,
+    pub skip_tests: bool,
 }
 
 /// The guards to place on new and changed rules.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct GuardSettings {
+pub struct GuardSettings {
     /// The guard period, such as `1d`.
     #[schema(value_type = String)]
-    lasts: DurationArg,
+    pub lasts: DurationArg,
     /// The expected declines per million decisions by policy and rule, as measured by a backtest.
     #[schema(value_type = BTreeMap<String, BTreeMap<String, u32>>)]
-    rules: ByRule<u32>,
+    pub rules: ByRule<u32>,
 }
 
 /// Deploy a pack
@@ -433,18 +433,18 @@ async fn deploy(
 }
 
 /// A version of a pack to validate or run in shadow mode.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PackCandidate {
+pub struct PackCandidate {
     /// The file contents by name.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
     /// A note for the deployment history.
-    note: Option<String>,
+    pub note: Option<String>,
 }
 
 /// The result of compiling a pack.
@@ -505,19 +505,19 @@ pub(crate) fn check_files(registry: &Registry, pack: &PackDef) -> (PackCheck, Op
 }
 
 /// The differences between two versions of a pack, ignoring formatting and comments.
-#[derive(Serialize, ToSchema)]
-struct PackDiff {
-    differences: Vec<Difference>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PackDiff {
+    pub differences: Vec<Difference>,
 }
 
 /// Pack files and the version to compare them with, which defaults to the active one.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PackComparison {
+pub struct PackComparison {
     /// The file contents by name.
     #[serde(default)]
-    files: BTreeMap<String, String>,
-    against: Option<VersionReference>,
+    pub files: BTreeMap<String, String>,
+    pub against: Option<VersionReference>,
 }
 
 /// Compare pack files with the deployed version
@@ -556,12 +556,12 @@ pub(crate) async fn analyze<T: Send + 'static>(
 }
 
 /// The result of starting or stopping a shadow.
-#[derive(Serialize, ToSchema)]
-struct ShadowResult {
-    pack: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ShadowResult {
+    pub pack: String,
     /// The version that runs in shadow mode, or null if the shadow was stopped.
-    ruleset: Option<String>,
-    warnings: Vec<String>,
+    pub ruleset: Option<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Run rules in shadow mode alongside the active rules
@@ -599,16 +599,16 @@ async fn shadow(
 }
 
 /// The target of a rollback.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct RollbackRequest {
+pub struct RollbackRequest {
     /// The version to activate. The default is the previous one.
-    to: Option<VersionReference>,
+    pub to: Option<VersionReference>,
     /// The author to record if authentication is disabled.
     #[schema(value_type = Option<String>)]
-    author: Option<Author>,
+    pub author: Option<Author>,
     /// A note for the deployment history.
-    note: Option<String>,
+    pub note: Option<String>,
 }
 
 /// Roll back to an earlier version
@@ -655,11 +655,11 @@ async fn roll_back(
 }
 
 /// A pack's deployment history and current guards.
-#[derive(Serialize, ToSchema)]
-struct PackHistory {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct PackHistory {
     /// The latest entries, oldest first.
-    history: Vec<DeploymentEntry>,
-    guards: Vec<RuleGuard>,
+    pub history: Vec<DeploymentEntry>,
+    pub guards: Vec<RuleGuard>,
 }
 
 /// Get the deployment history

@@ -66,18 +66,18 @@ fn set_cookie(context: &HttpContext, name: &str, value: &str, seconds: Option<u3
 }
 
 /// The current user and the server's login options.
-#[derive(Serialize, ToSchema)]
-struct SessionInfo {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct SessionInfo {
     /// Null for an anonymous client.
     #[schema(required)]
-    user: Option<String>,
-    roles: Vec<String>,
+    pub user: Option<String>,
+    pub roles: Vec<String>,
     /// The permissions that the roles grant or imply.
-    permissions: Vec<String>,
+    pub permissions: Vec<String>,
     /// Whether authentication is enabled.
-    login_required: bool,
+    pub login_required: bool,
     /// Whether OpenID Connect is configured.
-    single_sign_on: bool,
+    pub single_sign_on: bool,
 }
 
 fn describe(context: &HttpContext, caller: &Caller) -> Json<SessionInfo> {
@@ -136,15 +136,15 @@ async fn log_out(
     Ok((set_cookie(&context, SESSION_COOKIE, "", Some(0)), response))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct PasswordChange {
+pub struct PasswordChange {
     /// The current password.
     #[schema(format = Password)]
-    old: String,
+    pub old: String,
     /// The new password, with at least 12 characters.
     #[schema(format = Password)]
-    new: String,
+    pub new: String,
 }
 
 /// Change your password

@@ -1,7 +1,7 @@
 //! Converts between version numbers and rulesets in requests and responses.
 
 use crate::{HttpContext, error::ApiError};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tollgate_node::calls::system;
 use tollgate_rules::{
     deploy::versions::{Versions, VersionsRead},
@@ -10,9 +10,9 @@ use tollgate_rules::{
 use utoipa::ToSchema;
 
 /// A version number, such as `3` or `"v3"`, or a ruleset of 16 hexadecimal digits.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(untagged, expecting = "expected a version number or a ruleset")]
-pub(crate) enum VersionReference {
+pub enum VersionReference {
     Number(u32),
     Text(String),
 }

@@ -54,43 +54,43 @@ pub(crate) fn routes() -> Routes<WebhookContext> {
 }
 
 /// `failing` if any message is retrying or has failed.
-#[derive(Serialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum WebhookState {
+pub enum WebhookState {
     Active,
     Failing,
     Disabled,
 }
 
 /// A webhook without its secret.
-#[derive(Serialize, ToSchema)]
-struct WebhookInfo {
-    name: String,
-    url: String,
-    events: Vec<EventType>,
-    enabled: bool,
-    status: WebhookState,
-    disabled_reason: Option<String>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct WebhookInfo {
+    pub name: String,
+    pub url: String,
+    pub events: Vec<EventType>,
+    pub enabled: bool,
+    pub status: WebhookState,
+    pub disabled_reason: Option<String>,
     #[schema(format = DateTime)]
-    created_at: String,
+    pub created_at: String,
     /// The time until which messages are also signed with the previous secret.
     #[schema(format = DateTime)]
-    previous_secret_expires_at: Option<String>,
+    pub previous_secret_expires_at: Option<String>,
     /// The number of messages that the endpoint has accepted.
-    delivered: u64,
+    pub delivered: u64,
     /// The number of messages that have not been attempted yet.
-    pending: u64,
+    pub pending: u64,
     /// The number of messages that wait for another attempt.
-    retrying: u64,
+    pub retrying: u64,
     /// The number of messages whose automatic retries have ended.
-    failed: u64,
+    pub failed: u64,
     /// The number of messages that expired before they were delivered.
-    dropped: u64,
+    pub dropped: u64,
     #[schema(format = DateTime)]
-    last_success_at: Option<String>,
+    pub last_success_at: Option<String>,
     #[schema(format = DateTime)]
-    last_failure_at: Option<String>,
-    last_error: Option<String>,
+    pub last_failure_at: Option<String>,
+    pub last_error: Option<String>,
 }
 
 impl From<WebhookStatus> for WebhookInfo {
@@ -121,12 +121,12 @@ impl From<WebhookStatus> for WebhookInfo {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct WebhookWithSecret {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct WebhookWithSecret {
     #[serde(flatten)]
-    info: WebhookInfo,
+    pub info: WebhookInfo,
     /// The signing secret. It cannot be retrieved later.
-    secret: String,
+    pub secret: String,
 }
 
 fn with_secret(status: WebhookStatus) -> SecretResponse {
@@ -167,10 +167,10 @@ async fn save(
     caller.begin_change(subject).around(async { context.webhooks.save(call).await?.ok_or(missing) }).await
 }
 
-#[derive(Serialize, ToSchema)]
-struct WebhookPage {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct WebhookPage {
     /// All webhooks, ordered by name.
-    webhooks: Vec<WebhookInfo>,
+    pub webhooks: Vec<WebhookInfo>,
 }
 
 /// List webhooks and their delivery status
@@ -180,15 +180,15 @@ async fn list(State(context): AppState) -> Result<Json<WebhookPage>, ApiError> {
     Ok(Json(WebhookPage { webhooks: context.webhooks.list().await?.into_iter().map(Into::into).collect() }))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct NewWebhook {
+pub struct NewWebhook {
     /// Up to 64 ASCII letters, digits, `-` and `_`.
-    name: String,
+    pub name: String,
     /// The `https` or `http` URL of your endpoint.
-    url: String,
+    pub url: String,
     /// The event types to send. The default is all.
-    events: Option<Vec<EventType>>,
+    pub events: Option<Vec<EventType>>,
 }
 
 /// Create a webhook
@@ -222,13 +222,13 @@ async fn show(State(context): AppState, Path(name): Path<String>) -> Result<Json
 }
 
 /// The settings to change. Omitted ones keep their values.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct WebhookChanges {
-    url: Option<String>,
-    events: Option<Vec<EventType>>,
+pub struct WebhookChanges {
+    pub url: Option<String>,
+    pub events: Option<Vec<EventType>>,
     /// While a webhook is disabled, its messages wait.
-    enabled: Option<bool>,
+    pub enabled: Option<bool>,
 }
 
 /// Update a webhook
@@ -246,10 +246,10 @@ async fn update(
     Ok(Json(save(&context, &caller, "updated", call).await?.into()))
 }
 
-#[derive(Serialize, ToSchema)]
-struct DeletedWebhook {
-    name: String,
-    deleted: bool,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct DeletedWebhook {
+    pub name: String,
+    pub deleted: bool,
 }
 
 /// Delete a webhook and its undelivered messages
@@ -266,11 +266,11 @@ async fn delete(
     Ok(Json(DeletedWebhook { name, deleted: true }))
 }
 
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct SecretRotation {
+pub struct SecretRotation {
     /// Hours for which the previous secret also signs messages, from 0 to 168. The default is 24.
-    overlap_hours: Option<u32>,
+    pub overlap_hours: Option<u32>,
 }
 
 /// Replace the signing secret of a webhook
@@ -294,13 +294,13 @@ async fn rotate_secret(
     Ok(with_secret(save(&context, &caller, "secret rotated", call).await?))
 }
 
-#[derive(Serialize, ToSchema)]
-struct WebhookTestResult {
-    delivered: bool,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct WebhookTestResult {
+    pub delivered: bool,
     /// The endpoint's HTTP status, or null if it did not respond.
-    response_status: Option<u16>,
+    pub response_status: Option<u16>,
     /// The reason why the message was not delivered.
-    failure: Option<String>,
+    pub failure: Option<String>,
 }
 
 /// Send a test message to a webhook

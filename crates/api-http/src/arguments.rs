@@ -12,7 +12,7 @@ use tollgate_procedures::transaction::Outcome;
 use tollgate_rules::model::outcome_name;
 use tollgate_schema::{
     duration::{self, DurationError},
-    value::timestamp::parse_iso8601,
+    value::timestamp::{self, parse_iso8601},
 };
 
 /// A JSON request body. An empty body is treated as `{}`. Errors include the path of the invalid field.
@@ -76,7 +76,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
 pub struct Binary(());
 
 /// The self-declared author of an action. It is used only if authentication is disabled.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(try_from = "String")]
 pub struct Author(pub String);
 
@@ -113,8 +113,8 @@ pub fn parse_outcomes(words: Option<&str>) -> Result<Vec<Outcome>, ApiError> {
 }
 
 /// A duration such as `7d`, in microseconds.
-#[derive(Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct DurationArg(pub i64);
 
 impl TryFrom<String> for DurationArg {
@@ -125,10 +125,22 @@ impl TryFrom<String> for DurationArg {
     }
 }
 
+impl From<DurationArg> for String {
+    fn from(DurationArg(length_us): DurationArg) -> String {
+        std::fmt::from_fn(|out| duration::write(length_us, out)).to_string()
+    }
+}
+
 /// A timestamp, in microseconds since the Unix epoch.
-#[derive(Deserialize)]
-#[serde(try_from = "String")]
+#[derive(Clone, Copy, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
 pub struct TimestampArg(pub i64);
+
+impl From<TimestampArg> for String {
+    fn from(TimestampArg(timestamp_us): TimestampArg) -> String {
+        timestamp::Display(timestamp_us).to_string()
+    }
+}
 
 impl TryFrom<String> for TimestampArg {
     type Error = String;

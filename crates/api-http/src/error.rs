@@ -5,7 +5,6 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
-use serde::Serialize;
 use tollgate_cluster::consensus::MembershipError;
 use tollgate_engine::failure::{Failure, FailureKind};
 use tollgate_node::{
@@ -13,6 +12,7 @@ use tollgate_node::{
     security::{ChangeError, LoginError, PermissionDenied, accounts::AccountsError},
 };
 use tollgate_procedures::parameter::ParameterError;
+use tollgate_protocol::http::{ErrorDetails, ErrorResponse};
 use tollgate_registry::{registry::RegistryError, schema_change::SchemaChangeError};
 use tollgate_rules::PackError;
 use tollgate_schema::{
@@ -20,7 +20,6 @@ use tollgate_schema::{
     ddl::Position,
 };
 use tollgate_sys::memory_pool::OutOfMemory;
-use utoipa::ToSchema;
 
 /// The default `Retry-After` in seconds, long enough for a queue to drain or a leader to be elected.
 const RETRY_AFTER_S: u64 = 1;
@@ -250,36 +249,17 @@ impl From<SchemaRejection> for ApiError {
     }
 }
 
-/// The body of an error response.
-#[derive(Serialize, ToSchema)]
-pub struct ErrorResponse<'a> {
-    error: ErrorDetails<'a>,
-}
-
-#[derive(Serialize, ToSchema)]
-struct ErrorDetails<'a> {
-    /// A stable identifier, such as `invalid_parameter`.
-    code: &'a str,
-    message: &'a str,
-    /// The name of the invalid parameter, field or header.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    parameter: Option<&'a str>,
-    /// The position of the error in the SQL text.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    line: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    column: Option<u32>,
-    /// The SQLSTATE of an error in a PL/pgSQL procedure.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sqlstate: Option<&'a str>,
-}
-
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         let (line, column) = self.position.map(|position| (position.line, position.column)).unzip();
-        let (parameter, sqlstate) = (self.parameter.as_deref(), self.sqlstate.as_deref());
-        let details =
-            ErrorDetails { code: self.code, message: &self.message, parameter, line, column, sqlstate };
+        let details = ErrorDetails {
+            code: self.code.to_string(),
+            message: self.message,
+            parameter: self.parameter,
+            line,
+            column,
+            sqlstate: self.sqlstate.map(String::from),
+        };
         let mut response = (self.status, axum::Json(ErrorResponse { error: details })).into_response();
         if let Some(seconds) = self.retry_after_s {
             response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds));

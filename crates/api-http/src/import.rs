@@ -39,9 +39,9 @@ const REQUEST_ROWS_MAX: usize = 10_000;
 const WARNINGS_MAX: usize = 20;
 
 /// The text of a JSON string, number or Boolean. Numbers keep all their digits.
-#[derive(Deserialize)]
+#[derive(Serialize, Deserialize)]
 #[serde(try_from = "Box<RawValue>")]
-struct Cell(String);
+pub struct Cell(pub String);
 
 impl TryFrom<Box<RawValue>> for Cell {
     type Error = String;
@@ -56,61 +56,61 @@ impl TryFrom<Box<RawValue>> for Cell {
 }
 
 /// Consecutive rows of a file. The options default to those in the policy's `[import]` section.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ImportRequest {
+pub struct ImportRequest {
     /// The file's header.
-    columns: Vec<String>,
+    pub columns: Vec<String>,
     /// Up to 10,000 rows of strings, numbers, Booleans and nulls.
     #[schema(value_type = Vec<Vec<Value>>)]
-    rows: Vec<Vec<Option<Cell>>>,
+    pub rows: Vec<Vec<Option<Cell>>>,
     /// The number of the first row in the file, from which `#row` IDs are derived. The default is 1.
-    first_row: Option<u32>,
+    pub first_row: Option<u32>,
     /// For events without IDs, the number of earlier rows in the file that have the same `event_columns` as
     /// each row. By default, only the rows of this request are counted.
     #[serde(default)]
-    occurrences: Vec<u32>,
+    pub occurrences: Vec<u32>,
     /// The column with the labels.
-    label_column: Option<String>,
+    pub label_column: Option<String>,
     /// The column with the time at which each label became known.
-    label_time: Option<String>,
+    pub label_time: Option<String>,
     /// The time from an event until its label became known, such as `7d`.
     #[schema(value_type = Option<String>)]
-    label_delay: Option<DurationArg>,
+    pub label_delay: Option<DurationArg>,
     /// The format of timestamps that are not ISO 8601, such as `%m/%d/%Y %H:%M`.
-    time_format: Option<String>,
+    pub time_format: Option<String>,
     /// The header of each event field that has another name in the file.
     #[serde(default)]
-    map: BTreeMap<String, String>,
+    pub map: BTreeMap<String, String>,
 }
 
 /// The result of importing rows.
-#[derive(Default, Serialize, ToSchema)]
-pub(crate) struct ImportResult {
+#[derive(Default, Serialize, Deserialize, ToSchema)]
+pub struct ImportResult {
     /// The number of new events.
-    imported: u64,
+    pub imported: u64,
     /// The number of events whose rows had been stored by SQL or a bulk load.
-    adopted: u64,
+    pub adopted: u64,
     /// The number of events that were already imported or decided.
-    duplicates: u64,
+    pub duplicates: u64,
     /// The number of `rejected` rows that are older than the table's TTL.
-    expired: u64,
+    pub expired: u64,
     /// The number of new labels.
-    labeled: u64,
+    pub labeled: u64,
     /// The rows that were not stored.
-    rejected: Vec<RejectedRow>,
+    pub rejected: Vec<RejectedRow>,
     /// The indexes of the columns from which event values are read.
-    event_columns: Vec<usize>,
+    pub event_columns: Vec<usize>,
     #[schema(value_type = Vec<String>)]
-    warnings: BTreeSet<String>,
+    pub warnings: BTreeSet<String>,
 }
 
 /// A row that was not imported.
-#[derive(Serialize, ToSchema)]
-struct RejectedRow {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct RejectedRow {
     /// The index in the request's `rows`.
-    row: usize,
-    error: String,
+    pub row: usize,
+    pub error: String,
 }
 
 impl ImportResult {

@@ -112,34 +112,34 @@ async fn entries(
 }
 
 /// The entries to add and remove in one transaction.
-#[derive(Deserialize, ToSchema)]
+#[derive(Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ListChangeRequest {
+pub struct ListChangeRequest {
     #[serde(default)]
-    put: Vec<NewListEntry>,
+    pub put: Vec<NewListEntry>,
     #[serde(default)]
-    remove: Vec<EntryText>,
+    pub remove: Vec<EntryText>,
 }
 
 /// An entry to add or replace.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct NewListEntry {
-    entry: EntryText,
+pub struct NewListEntry {
+    pub entry: EntryText,
     /// The expiration time. The entry is permanent if this is omitted.
-    until: Option<String>,
-    reason: Option<String>,
+    pub until: Option<String>,
+    pub reason: Option<String>,
     /// The author to record if authentication is disabled.
-    author: Option<String>,
+    pub author: Option<String>,
 }
 
 /// The result of changing a list.
-#[derive(Serialize, ToSchema)]
-struct ListChangeResult {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ListChangeResult {
     /// The number of entries added or replaced.
-    put: usize,
+    pub put: usize,
     /// The number of entries removed.
-    removed: i64,
+    pub removed: i64,
 }
 
 /// Add or remove list entries

@@ -44,19 +44,19 @@ fn parse_chunk(text: &str) -> Result<u32, ApiError> {
 }
 
 /// A stored or partially uploaded model file.
-#[derive(Serialize, ToSchema)]
-struct ModelFile {
-    sha256: String,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ModelFile {
+    pub sha256: String,
     /// The size of the complete file.
-    bytes: u64,
+    pub bytes: u64,
     /// The number of stored chunks, which is also the number of the next chunk to upload.
-    chunks: u32,
+    pub chunks: u32,
     /// Whether all chunks are stored and match the hash.
-    complete: bool,
+    pub complete: bool,
     /// When the file was last uploaded, deployed or replaced.
-    used_at: String,
+    pub used_at: String,
     /// The packs whose active or shadow version references the file.
-    packs: Vec<String>,
+    pub packs: Vec<String>,
 }
 
 fn describe(context: &HttpContext, model: StoredModel) -> ModelFile {
@@ -66,10 +66,10 @@ fn describe(context: &HttpContext, model: StoredModel) -> ModelFile {
 }
 
 /// The stored model files.
-#[derive(Serialize, ToSchema)]
-struct ModelFileList {
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct ModelFileList {
     /// The files, least recently used first.
-    models: Vec<ModelFile>,
+    pub models: Vec<ModelFile>,
 }
 
 /// List model files
@@ -86,11 +86,11 @@ async fn list(State(context): AppState) -> Result<Json<ModelFileList>, ApiError>
 }
 
 /// A model file to upload.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ModelUpload {
+pub struct ModelUpload {
     /// The size of the file, at most 64 MiB.
-    bytes: u64,
+    pub bytes: u64,
 }
 
 /// Start or resume the upload of a model file
@@ -116,9 +116,9 @@ async fn begin(
 /// A part of a model file.
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-struct ModelChunk {
+pub struct ModelChunk {
     /// The content as base64. Every chunk but the last has 1,048,576 bytes.
-    data: String,
+    pub data: String,
 }
 
 /// Upload the next chunk of a model file

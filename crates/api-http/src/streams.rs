@@ -250,42 +250,42 @@ fn next_integer(cells: &mut RowReader<'_>) -> Option<i64> {
     }
 }
 
-#[derive(Serialize, ToSchema)]
-struct StreamList<'a> {
-    streams: Vec<StreamInfo<'a>>,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct StreamList {
+    pub streams: Vec<StreamInfo>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct StreamInfo<'a> {
-    name: &'a str,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct StreamInfo {
+    pub name: String,
     #[serde(skip_serializing_if = "Option::is_none")]
-    partition_column: Option<&'a str>,
+    pub partition_column: Option<String>,
     /// Columns of the message key.
-    key: Vec<&'a str>,
+    pub key: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    topic: Option<&'a str>,
-    columns: Vec<StreamColumn<'a>>,
-    partitions: Vec<StreamOffsets>,
+    pub topic: Option<String>,
+    pub columns: Vec<StreamColumn>,
+    pub partitions: Vec<StreamOffsets>,
 }
 
-#[derive(Serialize, ToSchema)]
-struct StreamColumn<'a> {
-    name: &'a str,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct StreamColumn {
+    pub name: String,
     #[serde(rename = "type")]
-    column_type: String,
+    pub column_type: String,
 }
 
-#[derive(Serialize, ToSchema)]
-struct StreamOffsets {
-    partition: u16,
-    first_offset: i64,
-    next_offset: i64,
+#[derive(Serialize, Deserialize, ToSchema)]
+pub struct StreamOffsets {
+    pub partition: u16,
+    pub first_offset: i64,
+    pub next_offset: i64,
 }
 
 /// List the streams that the caller may see, with their offset ranges
 #[utoipa::path(
     get, path = "/api/v1/streams", operation_id = "list_streams", tag = "streams",
-    responses((status = 200, description = "The streams", body = StreamList<'_>))
+    responses((status = 200, description = "The streams", body = StreamList))
 )]
 async fn list(
     State(context): State<Arc<HttpContext>>,
@@ -310,16 +310,17 @@ async fn list(
     json_response(StatusCode::OK, to_json(&StreamList { streams })?)
 }
 
-fn stream_info(def: &TableDef) -> StreamInfo<'_> {
-    let name_of = |&column: &usize| def.columns[column].name.as_str();
+fn stream_info(def: &TableDef) -> StreamInfo {
+    let name_of = |&column: &usize| def.columns[column].name.clone();
     let (key, topic) = match &def.kind {
-        _ if def.is_notification_stream() => (Vec::new(), Some(def.name.as_str())),
-        TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.as_deref()),
+        _ if def.is_notification_stream() => (Vec::new(), Some(def.name.clone())),
+        TableKind::Stream { key, topic } => (key.iter().map(name_of).collect(), topic.clone()),
         _ => (Vec::new(), None),
     };
     let columns = def.visible().iter();
-    let columns =
-        columns.map(|c| StreamColumn { name: &c.name, column_type: c.column_type.to_string() }).collect();
+    let columns = columns
+        .map(|c| StreamColumn { name: c.name.clone(), column_type: c.column_type.to_string() })
+        .collect();
     let partition_column = def.partition_column.as_ref().map(name_of);
-    StreamInfo { name: &def.name, partition_column, key, topic, columns, partitions: Vec::new() }
+    StreamInfo { name: def.name.clone(), partition_column, key, topic, columns, partitions: Vec::new() }
 }

@@ -225,7 +225,13 @@ pub struct Contribution {
     /// The value of the input, or `?` if it was missing.
     pub value: String,
     /// The effect, which is positive if the input raised the score.
+    #[serde(deserialize_with = "nan_if_null")]
     pub contribution: f64,
+}
+
+/// Deserializes a number that may not be finite, which JSON represents as null.
+pub fn nan_if_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    Ok(Option::deserialize(deserializer)?.unwrap_or(f64::NAN))
 }
 
 /// An entity's row, balances and events in one policy.

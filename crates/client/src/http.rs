@@ -13,6 +13,7 @@ use std::{
     io::{self, ErrorKind, Read},
     time::Duration,
 };
+use tollgate_protocol::http::{ErrorDetails, ErrorResponse};
 use tollgate_sys::http_client::{self, RequestError, Url};
 
 /// Size limit of a buffered response body.
@@ -30,13 +31,12 @@ pub struct HttpResponse {
 impl HttpResponse {
     /// Returns the API's error message, or else the status code.
     pub fn error_message(&self) -> String {
-        self.error_field("message").unwrap_or_else(|| format!("HTTP status {}", self.status))
+        self.error().map_or_else(|| format!("HTTP status {}", self.status), |error| error.message)
     }
 
-    /// Returns a field of the API's error object, if the body contains one.
-    fn error_field(&self, name: &str) -> Option<String> {
-        let body: serde_json::Value = serde_json::from_slice(&self.body).ok()?;
-        body["error"][name].as_str().map(str::to_string)
+    /// Returns the API's error object, if the body contains one.
+    pub fn error(&self) -> Option<ErrorDetails> {
+        serde_json::from_slice(&self.body).ok().map(|ErrorResponse { error }| error)
     }
 }
 
@@ -53,10 +53,10 @@ pub fn delete(server: &ServerAddress, path: &str) -> Result<HttpResponse, Client
 fn check_access(server: &ServerAddress, response: HttpResponse) -> Result<HttpResponse, ClientError> {
     let is_denied = match response.status {
         401 | 403 | 429 => true,
-        400.. => response.error_field("code").is_some_and(|code| code == "tls_required"),
+        400.. => response.error().is_some_and(|error| error.code == "tls_required"),
         _ => false,
     };
-    if is_denied && let Some(reason) = response.error_field("message") {
+    if is_denied && let Some(ErrorDetails { message: reason, .. }) = response.error() {
         return Err(ClientError::Refused { server: server.with_default_port(HTTP_PORT), reason });
     }
     Ok(response)
@@ -81,7 +81,8 @@ pub fn post_with_timeout(
     if matches!(status.as_u16(), 200 | 202) {
         return Ok(StreamedBody { response, server: client.server });
     }
-    let reason = client.buffer(response)?.error_field("message").unwrap_or_else(|| format!("HTTP {status}"));
+    let reason =
+        client.buffer(response)?.error().map_or_else(|| format!("HTTP {status}"), |error| error.message);
     Err(ClientError::Refused { server: client.server, reason })
 }
 

@@ -2,6 +2,7 @@
 
 use crate::error::Malformed;
 use std::collections::BTreeMap;
+use tollgate_plpgsql::Diagnostic;
 use tollgate_schema::{
     codec::{
         TableReader, code,
@@ -47,8 +48,8 @@ impl CallResponse {
             }
         }
         let notices = response::notices(text).filter_map(|line| {
-            let notice: serde_json::Value = serde_json::from_str(line).ok()?;
-            Some(format!("{}: {}", notice["severity"].as_str()?, notice["message"].as_str()?))
+            let Diagnostic { severity, message, .. } = serde_json::from_str(line).ok()?;
+            Some(format!("{severity}: {message}"))
         });
         Ok(CallResponse {
             status: response.status,

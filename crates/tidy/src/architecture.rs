@@ -81,7 +81,7 @@ fn listed_paths_exist() {
     );
 }
 
-/// No library crate may depend on a front end, which also rules out indirect dependencies between them.
+/// Only the server and its clients may depend on a front end, which also rules out indirect dependencies.
 #[test]
 fn front_ends_do_not_depend_on_each_other() {
     let lock: toml::Table = fs::read_to_string(root().join("Cargo.lock")).unwrap().parse().unwrap();
@@ -89,7 +89,7 @@ fn front_ends_do_not_depend_on_each_other() {
     for package in lock["package"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
         front_ends += usize::from(name.starts_with("tollgate-api-"));
-        if ["tollgate", "tollgate-fuzz", "bench"].contains(&name) {
+        if ["tollgate", "tollgate-fuzz", "tollgate-loadgen", "bench"].contains(&name) {
             continue;
         }
         let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();

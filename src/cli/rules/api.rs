@@ -7,14 +7,18 @@ use crate::cli::{
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use serde_json::Value as Json;
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::{Map, Value as Json};
 use std::{
     io::{BufRead, BufReader, Read},
     process::ExitCode,
     str::FromStr,
     time::Duration,
 };
+use tollgate_api_http::arguments::Author;
 use tollgate_client::http;
+use tollgate_protocol::http::ErrorResponse;
+use tollgate_services::rules::jobs::JobProgress;
 
 /// A client for the JSON API, configured by `--url` and `--json`.
 #[derive(Args)]
@@ -38,8 +42,9 @@ pub(super) struct Attribution {
 }
 
 impl Attribution {
-    pub(super) fn author(&self) -> Option<String> {
-        self.author.clone().or_else(|| std::env::var("USER").ok().filter(|user| !user.is_empty()))
+    pub(super) fn author(&self) -> Option<Author> {
+        let current_user = || std::env::var("USER").ok().filter(|user| !user.is_empty());
+        self.author.clone().or_else(current_user).map(Author)
     }
 }
 
@@ -51,10 +56,10 @@ pub(super) struct QualifiedName {
 }
 
 impl FromStr for QualifiedName {
-    type Err = &'static str;
+    type Err = anyhow::Error;
 
-    fn from_str(text: &str) -> Result<QualifiedName, &'static str> {
-        let (pack, name) = text.split_once('.').ok_or("expected PACK.NAME, such as payments.assess")?;
+    fn from_str(text: &str) -> Result<QualifiedName> {
+        let (pack, name) = text.split_once('.').context("expected PACK.NAME, such as payments.assess")?;
         Ok(QualifiedName { pack: pack.to_string(), name: name.to_string() })
     }
 }
@@ -85,39 +90,50 @@ impl Api {
         Ok(http::HttpClient::new(self.url.address()?, &tollgate_client::Credentials::from_env()?)?)
     }
 
-    pub(in crate::cli) fn get(&self, path: &str) -> Result<Json> {
-        parse_response(&http::get(self.url.address()?, path)?)
+    pub(in crate::cli) fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        parse_response(&http::get(self.url.address()?, path)?.body)
     }
 
-    pub(in crate::cli) fn delete(&self, path: &str) -> Result<Json> {
-        parse_response(&http::delete(self.url.address()?, path)?)
+    pub(in crate::cli) fn delete<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        parse_response(&http::delete(self.url.address()?, path)?.body)
     }
 
     /// Sends a POST request and displays any progress lines that precede the response.
-    pub(in crate::cli) fn post(&self, path: &str, body: &Json) -> Result<Json> {
+    pub(in crate::cli) fn post<T: DeserializeOwned>(&self, path: &str, body: &impl Serialize) -> Result<T> {
         let bar = progress_bar();
-        for line in BufReader::new(http::post(self.url.address()?, path, &serde_json::to_vec(body)?)?).lines()
-        {
-            let Ok(line) = serde_json::from_str::<Json>(&line?) else { continue };
-            let Some(phase) = line["progress"].as_str() else { return check_error(line) };
-            let done = line["done"].as_u64().unwrap_or(0);
-            bar.set_message(if phase == "judging" { "evaluating" } else { phase }.to_string());
-            bar.set_length(line["of"].as_u64().unwrap_or(done));
+        let response = http::post(self.url.address()?, path, &serde_json::to_vec(body)?)?;
+
+        for line in BufReader::new(response).lines() {
+            let line = line?;
+            // Empty lines keep the connection alive.
+            if line.is_empty() {
+                continue;
+            }
+            let Ok(JobProgress { progress: phase, done, of: total }) = serde_json::from_str(&line) else {
+                return parse_response(line.as_bytes());
+            };
+            bar.set_message(if phase == "judging" { "evaluating".to_string() } else { phase });
+            bar.set_length(total.unwrap_or(done));
             bar.set_position(done);
         }
         bail!("the server's response is truncated")
     }
 
+    /// Sends a POST request to an endpoint that has no parameters.
+    pub(in crate::cli) fn post_empty<T: DeserializeOwned>(&self, path: &str) -> Result<T> {
+        self.post(path, &Map::new())
+    }
+
     /// Sends a POST request and returns the response body, which the server may take long to produce.
-    pub(super) fn download(&self, path: &str, body: &Json) -> Result<impl Read + use<>> {
+    pub(super) fn download(&self, path: &str, body: &impl Serialize) -> Result<impl Read> {
         let timeout = Duration::from_secs(3600);
         Ok(http::post_with_timeout(self.url.address()?, path, &serde_json::to_vec(body)?, timeout)?)
     }
 
-    pub(in crate::cli) fn print(
+    pub(in crate::cli) fn print<T: Serialize>(
         &self,
-        response: &Json,
-        text: impl FnOnce(&Json) -> String,
+        response: &T,
+        text: impl FnOnce(&T) -> String,
     ) -> Result<ExitCode> {
         if self.json { print_json(response) } else { print_line(text(response).trim_end()) }?;
         Ok(ExitCode::SUCCESS)
@@ -130,61 +146,43 @@ pub(in crate::cli) fn progress_bar() -> ProgressBar {
     ProgressBar::no_length().with_style(style.expect("the progress template should be valid"))
 }
 
-fn parse_response(response: &http::HttpResponse) -> Result<Json> {
-    check_error(serde_json::from_slice(&response.body).context("the response is not valid JSON")?)
-}
-
-fn check_error(response: Json) -> Result<Json> {
-    match response["error"]["message"].as_str() {
-        Some(message) => bail!("{message}"),
-        None => Ok(response),
+/// Deserializes a response body, or returns the error that it reports.
+pub(in crate::cli) fn parse_response<T: DeserializeOwned>(body: &[u8]) -> Result<T> {
+    if let Ok(ErrorResponse { error }) = serde_json::from_slice(body) {
+        bail!(error.message);
     }
+    serde_json::from_slice(body).context("cannot parse the server's response")
 }
 
-/// Formats a JSON value for display.
-pub(in crate::cli) fn cell(json: &Json) -> String {
+/// Formats a value as the API spells it, without quotes or brackets. An absent value is empty.
+pub(in crate::cli) fn cell(value: &impl Serialize) -> String {
+    json_text(&serde_json::to_value(value).unwrap_or_default())
+}
+
+fn json_text(json: &Json) -> String {
     match json {
         Json::String(text) => sanitized(text).into_owned(),
-        Json::Array(all) => all.iter().map(cell).collect::<Vec<_>>().join(", "),
+        Json::Array(all) => all.iter().map(json_text).collect::<Vec<_>>().join(", "),
         Json::Null => String::new(),
         other => other.to_string(),
     }
 }
 
-pub(in crate::cli) fn items(json: &Json) -> &[Json] {
-    json.as_array().map_or(&[], Vec::as_slice)
-}
+/// A table column: its heading, with a `>` prefix for right alignment, and the formatter of its cells.
+pub(in crate::cli) type Column<T> = (&'static str, fn(&T) -> String);
 
-/// Returns the heading for a `table` column, which defaults to its field name.
-pub(super) fn heading(column: &str) -> String {
-    let name = match column {
-        "at" => "time",
-        "until" => "expires",
-        "holder" => "entity",
-        "ruling" => "resolution",
-        "ruled_by" => "resolved by",
-        ">worth" => ">current value",
-        ">money" => ">amount",
-        ">fraud_money" => ">fraud amount",
-        ">missed_money" => ">missed amount",
-        ">genuine_money" => ">genuine amount",
-        ">flagged_per_day" => ">reviews/day",
-        ">frauds_alone" => ">unique catches",
-        _ => column.rsplit('/').next().unwrap_or(column),
-    };
-    name.replace('_', " ")
-}
+/// Formats rows as a table and omits empty columns.
+pub(in crate::cli) fn table<T>(rows: &[T], columns: &[Column<T>]) -> String {
+    if rows.is_empty() {
+        return "none\n".to_string();
+    }
 
-/// Formats JSON objects as a table and omits empty columns. Each column is a field name or a `/`-separated
-/// path. A `>` prefix right-aligns it.
-pub(in crate::cli) fn table(rows: &[Json], columns: &[&str]) -> String {
-    let value = |row: &Json, column: &str| {
-        cell(column.trim_start_matches('>').split('/').fold(row, |json, member| &json[member]))
-    };
-    let columns: Vec<_> =
-        columns.iter().filter(|column| rows.iter().any(|row| !value(row, column).is_empty())).collect();
-    let headings: Vec<_> = columns.iter().map(|column| heading(column)).collect();
-    let mut grid = Grid::new(&headings.iter().map(String::as_str).collect::<Vec<_>>());
-    rows.iter().for_each(|row| grid.row(columns.iter().map(|column| value(row, column)).collect()));
-    if rows.is_empty() { "none\n".to_string() } else { grid.render() }
+    let mut columns = columns.to_vec();
+    columns.retain(|(_, format)| rows.iter().any(|row| !format(row).is_empty()));
+
+    let mut grid = Grid::new(&Vec::from_iter(columns.iter().map(|(heading, _)| *heading)));
+    for row in rows {
+        grid.row(columns.iter().map(|(_, format)| format(row)).collect());
+    }
+    grid.render()
 }

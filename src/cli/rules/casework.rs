@@ -1,11 +1,24 @@
 //! The `tollgate rules` commands for individual entities and events: suppressions, ledgers, reviews, erasure.
 
-use super::api::{Api, Attribution, QualifiedName, cell, escape, items, path, table};
+use super::api::{Api, Attribution, QualifiedName, cell, escape, path, table};
 use crate::cli::output::counted;
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand, builder::PossibleValue};
-use serde_json::{Value as Json, json};
-use std::process::ExitCode;
+use std::{num::NonZeroU32, process::ExitCode};
+use tollgate_api_http::arguments::DurationArg;
+use tollgate_api_http_admin::casework::{
+    LedgerDisputeRequest, NewLedgerEntry, ReviewRequest, SuppressionRequest,
+};
+use tollgate_casework::responses::ReviewPage;
+use tollgate_rules::{
+    model::ReviewState,
+    runtime::{
+        ledgers::{HolderStatement, PendingAppeals},
+        suppression::{SuppressionList, SuppressionReceipt},
+    },
+};
+use tollgate_schema::duration;
+use tollgate_services::rules::jobs::{Erasure, ErasureResult, ScheduledRunResult};
 
 #[derive(Subcommand)]
 pub(super) enum Casework {
@@ -16,8 +29,8 @@ pub(super) enum Casework {
         /// Key of the policy's first entity, such as a customer ID
         holder: String,
         /// Duration of the suppression, such as 30m; 0s ends an existing suppression
-        #[arg(long = "for", value_name = "DURATION")]
-        lasts: String,
+        #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse_us)]
+        lasts: i64,
         /// Suppress only this rule; can be repeated
         #[arg(long)]
         rule: Vec<String>,
@@ -78,11 +91,10 @@ pub(super) enum Ledger {
         #[command(flatten)]
         holding: Holding,
         /// Number of points; omit it for a tag
-        #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-        points: Option<u32>,
+        points: Option<NonZeroU32>,
         /// Lifetime of the entry, such as 7d [default: the ledger's setting]
-        #[arg(long = "for", value_name = "DURATION")]
-        lasts: Option<String>,
+        #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse_us)]
+        lasts: Option<i64>,
         #[command(flatten)]
         attribution: Attribution,
     },
@@ -169,7 +181,13 @@ impl Casework {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
             Casework::Suppress { policy: Policy { policy, api }, holder, lasts, rule, attribution } => {
-                let body = json!({ "holder": holder, "rules": rule, "lasts": lasts, "author": attribution.author(), "reason": attribution.reason });
+                let body = SuppressionRequest {
+                    holder,
+                    rules: rule,
+                    lasts: DurationArg(lasts),
+                    author: attribution.author(),
+                    reason: attribution.reason,
+                };
                 api.print(&api.post(&policy.policy_path("suppress"), &body)?, suppression)
             }
             Casework::Suppressions { policy: Policy { policy, api }, holder } => {
@@ -180,15 +198,17 @@ impl Casework {
             Casework::Review(Review::List { policy: Policy { policy, api }, state }) => {
                 api.print(&api.get(&format!("{}?state={state}", policy.policy_path("reviews")))?, reviews)
             }
-            Casework::Review(Review::Claim(step)) => step.run("claimed", None),
-            Casework::Review(Review::Release(step)) => step.run("open", None),
-            Casework::Review(Review::Close { step, verdict }) => step.run("closed", Some(verdict)),
-            Casework::Run(Policy { policy, api }) => api
-                .print(&api.post(&policy.policy_path("run"), &json!({}))?, |response| {
-                    format!("{} evaluated, {} changed", response["entities"], response["changed"])
-                }),
+            Casework::Review(Review::Claim(step)) => step.run(ReviewState::Claimed, None),
+            Casework::Review(Review::Release(step)) => step.run(ReviewState::Open, None),
+            Casework::Review(Review::Close { step, verdict }) => step.run(ReviewState::Closed, Some(verdict)),
+            Casework::Run(Policy { policy, api }) => {
+                let result: ScheduledRunResult = api.post_empty(&policy.policy_path("run"))?;
+                api.print(&result, |result| {
+                    format!("{} evaluated, {} changed", result.entities, result.changed)
+                })
+            }
             Casework::Erase { pack, entity, key, trim_streams, keep_files, api } => {
-                let body = json!({ "entity": entity, "key": key, "trim_streams": trim_streams, "keep_files": keep_files });
+                let body = Erasure { entity, key, trim_streams, keep_files };
                 let response = api.post(&path(&["packs", &pack, "erase"]), &body);
                 let response = response.context("the erasure is not complete")?;
                 api.print(&response, |response| erasure(response, trim_streams))
@@ -199,122 +219,163 @@ impl Casework {
 
 impl Ledger {
     fn run(self) -> Result<ExitCode> {
-        let dispute = |action, Dispute { holding, entry, attribution }| {
-            (action, holding, attribution, json!({ "entry": entry }))
-        };
-        let (action, Holding { ledger, holder, api }, attribution, mut body) = match self {
+        match self {
             Ledger::Show(Holding { ledger, holder, api }) => {
-                return api.print(&api.get(&ledger.ledger_path(&[&holder]))?, statement);
+                api.print(&api.get(&ledger.ledger_path(&[&holder]))?, statement)
             }
-            Ledger::Appeals { ledger, api } => {
-                let columns = ["holder", "entry", "at", ">worth", "reason", "appeal"];
-                return api.print(&api.get(&ledger.ledger_path(&[]))?, |response| {
-                    table(items(&response["entries"]), &columns)
-                });
+            Ledger::Appeals { ledger, api } => api.print(&api.get(&ledger.ledger_path(&[]))?, appeals),
+            Ledger::Give { holding: Holding { ledger, holder, api }, points, lasts, attribution } => {
+                let entry = NewLedgerEntry {
+                    points,
+                    lasts: lasts.map(DurationArg),
+                    author: attribution.author(),
+                    reason: attribution.reason,
+                };
+                api.print(&api.post(&ledger.ledger_path(&[&holder, "give"]), &entry)?, statement)
             }
-            Ledger::Give { holding, points, lasts, attribution } => {
-                ("give", holding, attribution, json!({ "points": points, "lasts": lasts }))
-            }
-            Ledger::Appeal(args) => dispute("appeal", args),
-            Ledger::Uphold(args) => dispute("uphold", args),
-            Ledger::Revoke(args) => dispute("revoke", args),
-        };
-        (body["author"], body["reason"]) = (json!(attribution.author()), json!(attribution.reason));
+            Ledger::Appeal(dispute) => dispute.run("appeal"),
+            Ledger::Uphold(dispute) => dispute.run("uphold"),
+            Ledger::Revoke(dispute) => dispute.run("revoke"),
+        }
+    }
+}
+
+impl Dispute {
+    fn run(self, action: &str) -> Result<ExitCode> {
+        let Dispute { holding: Holding { ledger, holder, api }, entry, attribution } = self;
+        let body = LedgerDisputeRequest { entry, author: attribution.author(), reason: attribution.reason };
         api.print(&api.post(&ledger.ledger_path(&[&holder, action]), &body)?, statement)
     }
 }
 
 impl ReviewStep {
-    fn run(self, state: &str, verdict: Option<String>) -> Result<ExitCode> {
+    fn run(self, state: ReviewState, verdict: Option<String>) -> Result<ExitCode> {
         let ReviewStep { policy: Policy { policy, api }, id, attribution } = self;
-        let body = json!({ "id": id, "state": state, "reviewer": attribution.author(), "verdict": verdict, "note": attribution.reason });
+        let body =
+            ReviewRequest { id, state, reviewer: attribution.author(), verdict, note: attribution.reason };
         api.print(&api.post(&policy.policy_path("reviews"), &body)?, reviews)
     }
 }
 
-fn statement(response: &Json) -> String {
-    let columns = [
-        "entry", "until", ">points", ">worth", "state", "rule", "author", "reason", "appeal", "ruling",
-        "ruled_by", "decision",
-    ];
-    let entries = Some(items(&response["entries"])).filter(|entries| !entries.is_empty());
-    format!(
-        "{} has a balance of {}\n{}",
-        cell(&response["holder"]),
-        response["balance"],
-        entries.map(|entries| table(entries, &columns)).unwrap_or_default()
+fn appeals(appeals: &PendingAppeals) -> String {
+    table(
+        &appeals.entries,
+        &[
+            ("entity", |entry| cell(&entry.holder)),
+            ("entry", |entry| cell(&entry.entry)),
+            ("time", |entry| cell(&entry.at)),
+            (">current value", |entry| cell(&entry.worth)),
+            ("reason", |entry| cell(&entry.reason)),
+            ("appeal", |entry| cell(&entry.appeal)),
+        ],
     )
 }
 
-fn suppression(response: &Json) -> String {
-    let names = |rules: &Json| match items(rules) {
-        [] | [Json::Null] => "all non-final rules".to_string(),
-        _ => cell(rules),
-    };
-    let (holder, until) = (cell(&response["holder"]), cell(&response["until"]));
-    let text = match response["until"] == response["at"] {
-        true => format!("{holder} has no active suppression"),
-        false => format!("{holder} is exempt from {} until {until}", names(&response["rules"])),
-    };
-    match items(&response["ended"]) {
-        [] => text,
-        _ => format!("{text}\nthis ends the suppression of {}", names(&response["ended"])),
+fn statement(HolderStatement { holder, balance, entries }: &HolderStatement) -> String {
+    let mut text = format!("{} has a balance of {balance}\n", cell(holder));
+    if !entries.is_empty() {
+        text += &table(
+            entries,
+            &[
+                ("entry", |entry| cell(&entry.entry)),
+                ("expires", |entry| cell(&entry.until)),
+                (">points", |entry| cell(&entry.points)),
+                (">current value", |entry| cell(&entry.worth)),
+                ("state", |entry| cell(&entry.state)),
+                ("rule", |entry| cell(&entry.rule)),
+                ("author", |entry| cell(&entry.author)),
+                ("reason", |entry| cell(&entry.reason)),
+                ("appeal", |entry| cell(&entry.appeal)),
+                ("resolution", |entry| cell(&entry.ruling)),
+                ("resolved by", |entry| cell(&entry.ruled_by)),
+                ("decision", |entry| cell(&entry.decision)),
+            ],
+        );
     }
+    text
 }
 
-fn suppressions(response: &Json) -> String {
-    let (count, listed) = (&response["count"], items(&response["suppressions"]));
-    let lines = table(listed, &["holder", "rule", "at", "until", "author", "reason"]);
-    match listed.len() {
+fn suppression(SuppressionReceipt { holder, rules, at, until, ended }: &SuppressionReceipt) -> String {
+    let or_all = |names: String| if names.is_empty() { "all non-final rules".to_string() } else { names };
+
+    let mut text = if until == at {
+        format!("{} has no active suppression", cell(holder))
+    } else {
+        format!("{} is exempt from {} until {until}", cell(holder), or_all(cell(rules)))
+    };
+    if !ended.is_empty() {
+        text += &format!("\nthis ends the suppression of {}", or_all(cell(ended)));
+    }
+    text
+}
+
+fn suppressions(SuppressionList { count, suppressions }: &SuppressionList) -> String {
+    let lines = table(
+        suppressions,
+        &[
+            ("entity", |entry| cell(&entry.holder)),
+            ("rule", |entry| cell(&entry.rule)),
+            ("time", |entry| cell(&entry.at)),
+            ("expires", |entry| cell(&entry.until)),
+            ("author", |entry| cell(&entry.author)),
+            ("reason", |entry| cell(&entry.reason)),
+        ],
+    );
+    match suppressions.len() {
         0 => "no active suppressions".to_string(),
         all if *count == all => lines,
         some => format!("{count} active suppressions; showing the {some} that expire last\n{lines}"),
     }
 }
 
-fn reviews(response: &Json) -> String {
+fn reviews(page: &ReviewPage) -> String {
     table(
-        items(&response["reviews"]),
-        &["id", "decision/event", "at", "state", "reviewer", "verdict", "note", "decision/reasons"],
+        &page.reviews,
+        &[
+            ("id", |review| cell(&review.id)),
+            ("event", |review| cell(&review.decision.as_ref().map(|summary| &summary.decision.event))),
+            ("time", |review| cell(&review.at)),
+            ("state", |review| cell(&review.state)),
+            ("reviewer", |review| cell(&review.reviewer)),
+            ("verdict", |review| cell(&review.verdict)),
+            ("note", |review| cell(&review.note)),
+            ("reasons", |review| cell(&review.decision.as_ref().map(|summary| &summary.decision.reasons))),
+        ],
     )
 }
 
-fn erasure(response: &Json, trims_streams: bool) -> String {
-    let counts = |member: &str| response[member].as_object().into_iter().flatten();
+fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
     let mut text: String =
-        counts("deleted").map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
+        result.deleted.iter().map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
     text += match text.is_empty() {
         true => {
             "NO rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
         }
         false => "verified that no matching rows remain in the pack's tables\n",
     };
-    if response["trimmed_from_streams"] != 0 {
-        text += &format!(
-            "trimmed the oldest {} from streams\n",
-            counted(&response["trimmed_from_streams"], "row")
-        );
+    if result.trimmed_from_streams != 0 {
+        text += &format!("trimmed the oldest {} from streams\n", counted(result.trimmed_from_streams, "row"));
     }
-    text.extend(counts("left_in_streams").map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
-    if counts("left_in_streams").next().is_some() {
+    text.extend(result.left_in_streams.iter().map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
+    if !result.left_in_streams.is_empty() {
         text += match trims_streams {
             true => "some stream rows are not exported yet, so erase again after the export catches up",
             false => "use --trim-streams to remove stream rows",
         };
         text += "; view rows can only be removed by dropping the view\n";
     }
-    if response["left_in_audit_trail"] != 0 {
+    if result.left_in_audit_trail != 0 {
         text += &format!(
             "audit log: the key remains in {}; declare its column PERSONAL to keep it out of \
              future rows\n",
-            counted(&response["left_in_audit_trail"], "row")
+            counted(result.left_in_audit_trail, "row")
         );
     }
-    let nodes = response["left_on_nodes"].as_array().into_iter().flatten().filter_map(Json::as_str);
+    let nodes = result.left_on_nodes.iter();
     text.extend(
         nodes.map(|node| format!("node {node} is unreachable and will rewrite its files when it rejoins\n")),
     );
-    text + match response["are_files_replaced"] == true {
+    text + match result.are_files_replaced {
         true => {
             "the deleted data was purged from the log and snapshots; backups and exports are not affected"
         }

@@ -1,20 +1,28 @@
 //! The `tollgate rules` commands for the rule lifecycle: diff, backtest, shadow, deploy, report and rollback.
 
 use super::{
-    api::{Api, Attribution, cell, items, path, table},
-    models, pull, replay, reports,
+    api::{Api, Attribution, Column, cell, path, table},
+    html_report, models, pull, replay, reports,
 };
-use crate::cli::{explain::version_suffix, options, time};
+use crate::cli::{explain::version_suffix, options, output::sanitized, time};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use serde_json::{Value as Json, json};
 use std::{
-    collections::BTreeMap,
     path::{Path, PathBuf},
     process::ExitCode,
 };
+use tollgate_analysis::results::{BacktestResult, PackReport};
+use tollgate_api_http::arguments::{DurationArg, TimestampArg};
+use tollgate_api_http_admin::{
+    jobs::{BacktestRequest, ReportRequest},
+    packs::{
+        DeployResult, Files, GuardSettings, PackCandidate, PackComparison, PackDeployment, PackDiff,
+        PackHistory, RollbackRequest, RuleGuard, ShadowResult,
+    },
+    versions::VersionReference,
+};
 use tollgate_node::settings::packs;
-use tollgate_rules::model::iso;
+use tollgate_schema::duration;
 use tollgate_sys::clock;
 
 #[derive(Subcommand)]
@@ -104,10 +112,10 @@ pub(super) struct Pack {
 pub(super) struct Period {
     /// Include only events at or after this time, such as `30d ago` or `2026-11-01T00:00:00Z`
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    since: Option<i64>,
+    pub(super) since: Option<TimestampArg>,
     /// Include only events before this time, for example to exclude events that are not labeled yet
     #[arg(long, value_name = "TIME", value_parser = parse_timestamp)]
-    until: Option<i64>,
+    pub(super) until: Option<TimestampArg>,
 }
 
 #[derive(Args)]
@@ -116,8 +124,8 @@ pub(super) struct Deploy {
     local: LocalPack,
     /// Backtest first; during this period (such as 1d), demote changed rules that decline far more than
     /// predicted
-    #[arg(long, value_name = "DURATION")]
-    guard: Option<String>,
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
+    guard: Option<i64>,
     /// Overwrite changes made on the server since this directory was last deployed or pulled
     #[arg(long)]
     force: bool,
@@ -131,32 +139,47 @@ pub(super) struct Deploy {
     attribution: Attribution,
 }
 
-fn parse_timestamp(text: &str) -> Result<i64> {
+fn parse_timestamp(text: &str) -> Result<TimestampArg> {
     // A date means midnight UTC, like the days of a report.
     time::parse(text, clock::wall_us())
         .or_else(|error| time::parse(&format!("{text}T00:00Z"), 0).or(Err(error)))
+        .map(TimestampArg)
 }
 
 impl Period {
     pub(super) fn range(&self) -> tollgate_analysis::Period {
-        self.since.unwrap_or(i64::MIN)..self.until.unwrap_or(i64::MAX)
-    }
-
-    pub(super) fn body(&self) -> Json {
-        json!({ "since": self.since.map(iso), "until": self.until.map(iso) })
+        self.since.map_or(i64::MIN, |since| since.0)..self.until.map_or(i64::MAX, |until| until.0)
     }
 }
 
 impl LocalPack {
-    /// Adds the pack's files to `body` and posts it to one of the pack's endpoints.
-    pub(super) fn post(&self, endpoint: &[&str], mut body: Json) -> Result<Json> {
+    pub(super) fn path(&self, endpoint: &[&str]) -> String {
+        let directory = self.directory.canonicalize().unwrap_or_else(|_| self.directory.clone());
+        path(&[&["packs", &packs::name_of(&directory)], endpoint].concat())
+    }
+
+    /// Uploads the pack's models and returns its files, which refer to the models by hash.
+    pub(super) fn upload(&self) -> Result<Files> {
         let pack = packs::read(&self.directory)?;
-        // A diff compares only the hashes of models.
-        if endpoint != ["diff"] {
-            models::upload(&self.api, &pack)?;
-        }
-        body["files"] = json!(pack.files.into_iter().collect::<BTreeMap<_, _>>());
-        self.api.post(&path(&[&["packs", &pack.name], endpoint].concat()), &body)
+        models::upload(&self.api, &pack)?;
+        Ok(pack.files.into_iter().collect())
+    }
+
+    fn shadow(&self, end: bool, attribution: Attribution) -> Result<ExitCode> {
+        let files = if end { Files::new() } else { self.upload()? };
+        let request = PackCandidate { files, author: attribution.author(), note: attribution.reason };
+        let result = self.api.post(&self.path(&["shadow"]), &request)?;
+
+        self.api.print(&result, |ShadowResult { pack, ruleset, warnings }| {
+            if end {
+                return format!("{pack}: shadow mode ended");
+            }
+            print_warnings(warnings);
+            format!(
+                "{pack}: ruleset {} is running in shadow mode; see `tollgate rules report {pack}` for results",
+                cell(ruleset)
+            )
+        })
     }
 }
 
@@ -166,59 +189,36 @@ impl Pack {
     }
 }
 
-fn attribution_body(attribution: &Attribution) -> Json {
-    json!({ "author": attribution.author(), "note": attribution.reason })
-}
-
 impl Change {
     pub(super) fn run(self) -> Result<ExitCode> {
         match self {
             Change::Diff { local, against } => {
-                let body = against.map_or(json!({}), |against| json!({ "against": against }));
-                local.api.print(&local.post(&["diff"], body)?, differences)
+                // A diff compares only the hashes of models, so they are not uploaded.
+                let files = packs::read(&local.directory)?.files.into_iter().collect();
+                let request = PackComparison { files, against: against.map(VersionReference::Text) };
+                local.api.print(&local.api.post(&local.path(&["diff"]), &request)?, differences)
             }
             Change::Backtest(backtest) => backtest.run(),
             Change::Export(export) => export.run(),
-            Change::Verify { pack, period } => {
-                let result = pack.api.post(&pack.path("backtest"), &period.body())?;
+            Change::Verify { pack, period: Period { since, until } } => {
+                let request = BacktestRequest { since, until, ..Default::default() };
+                let result: BacktestResult = pack.api.post(&pack.path("backtest"), &request)?;
                 pack.api.print(&result, reports::verification)?;
-                Ok(super::exit_code(items(&result["policies"]).iter().all(|policy| policy["differing"] == 0)))
+                Ok(super::exit_code(result.policies.iter().all(|policy| policy.differing == 0)))
             }
-            Change::Shadow { local, end: false, attribution } => {
-                local.api.print(&local.post(&["shadow"], attribution_body(&attribution))?, |response| {
-                    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&response[member]));
-                    print_warnings(response);
-                    format!(
-                        "{pack}: ruleset {ruleset} is running in shadow mode; see `tollgate rules report \
-                         {pack}` for results"
-                    )
-                })
-            }
-            Change::Shadow { local: LocalPack { directory, api }, end: true, attribution } => {
-                let pack = packs::name_of(&directory);
-                api.print(
-                    &api.post(&path(&["packs", &pack, "shadow"]), &attribution_body(&attribution))?,
-                    |_| format!("{pack}: shadow mode ended"),
-                )
-            }
+            Change::Shadow { local, end, attribution } => local.shadow(end, attribution),
             Change::Deploy(deploy) => deploy.run(),
             Change::Pull(pull) => pull.run(),
             Change::Rollback { pack, to, attribution } => {
-                let mut body = attribution_body(&attribution);
-                body["to"] = json!(to);
-                pack.api.print(&pack.api.post(&pack.path("rollback"), &body)?, deployment_text)
+                let to = to.map(VersionReference::Text);
+                let request = RollbackRequest { to, author: attribution.author(), note: attribution.reason };
+                pack.api.print(&pack.api.post(&pack.path("rollback"), &request)?, deployment_text)
             }
-            Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, |response| {
-                table(
-                    items(&response["history"]),
-                    &["at", "kind", ">version", "ruleset", "author", "terms/command", "note"],
-                ) + &guards(response)
-            }),
-            Change::Report { pack, period, options } => {
-                let mut body = period.body();
-                options.add_to(&mut body);
-                let result = pack.api.post(&pack.path("report"), &body)?;
-                options.write_html("Report", &result)?;
+            Change::History(pack) => pack.api.print(&pack.api.get(&pack.path("history"))?, history),
+            Change::Report { pack, period: Period { since, until }, options } => {
+                let request = ReportRequest { since, until, ranking: options.ranking() };
+                let result: PackReport = pack.api.post(&pack.path("report"), &request)?;
+                options.write_html(|| html_report::report(&result))?;
                 pack.api.print(&result, reports::report)
             }
         }
@@ -227,78 +227,100 @@ impl Change {
 
 impl Deploy {
     fn run(self) -> Result<ExitCode> {
-        let mut body = attribution_body(&self.attribution);
-        body["reinstate"] = json!(self.reinstate);
-        body["bases"] = json!(pull::bases(&self.local.directory)?);
-        body["force"] = json!(self.force);
-        if self.skip_tests {
-            body["skip_tests"] = json!(true);
-        }
-        if let Some(lasts) = self.guard {
-            let result = self.local.post(&["backtest"], json!({ "reinstate": self.reinstate }));
-            let result = result.context("--guard requires a backtest of past decisions as a baseline")?;
-            ensure!(
-                result["guards"] != json!({}),
-                "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"
-            );
-            body["guard"] = json!({ "lasts": lasts, "rules": result["guards"] });
-        }
-        let response = self.local.post(&[], body)?;
-        if let Err(error) = pull::record_base(&self.local.directory, &cell(&response["ruleset"])) {
+        let files = self.local.upload()?;
+        let request = PackDeployment {
+            guard: self.guard.map(|lasts_us| self.guard_settings(&files, lasts_us)).transpose()?,
+            files,
+            author: self.attribution.author(),
+            note: self.attribution.reason,
+            reinstate: self.reinstate,
+            bases: Some(pull::bases(&self.local.directory)?),
+            force: self.force,
+            skip_tests: self.skip_tests,
+        };
+        let result: DeployResult = self.local.api.post(&self.local.path(&[]), &request)?;
+
+        if let Err(error) = pull::record_base(&self.local.directory, &result.ruleset) {
             eprintln!(
                 "warning: {error:#}; the next deployment cannot distinguish your changes from those of others"
             );
         }
-        self.local.api.print(&response, deployment_text)
+        self.local.api.print(&result, deployment_text)
+    }
+
+    /// Runs a backtest to predict how often each changed rule declines.
+    fn guard_settings(&self, files: &Files, lasts_us: i64) -> Result<GuardSettings> {
+        let request =
+            BacktestRequest { files: files.clone(), reinstate: self.reinstate, ..Default::default() };
+        let result = self.local.api.post::<BacktestResult>(&self.local.path(&["backtest"]), &request);
+        let rules = result.context("--guard requires a backtest of past decisions as a baseline")?.guards;
+        ensure!(
+            !rules.is_empty(),
+            "--guard has nothing to monitor: no new or changed rule both has history and can be demoted"
+        );
+        Ok(GuardSettings { lasts: DurationArg(lasts_us), rules })
     }
 }
 
-fn print_warnings(response: &Json) {
-    for warning in items(&response["warnings"]).iter().filter_map(Json::as_str) {
-        let lines: Vec<_> = warning.lines().map(|line| cell(&line.into())).collect();
+fn print_warnings(warnings: &[String]) {
+    for warning in warnings {
+        let lines: Vec<_> = warning.lines().map(sanitized).collect();
         eprintln!("warning: {}", lines.join("\n"));
     }
 }
 
-fn deployment_text(response: &Json) -> String {
-    print_warnings(response);
-    let [pack, ruleset] = ["pack", "ruleset"].map(|member| cell(&response[member]));
-    let state = match response["before"].as_str() {
-        _ if response["proposal"] == true => {
-            return format!(
-                "{pack}: ruleset {ruleset} is proposed and NOT active until a second user submits the \
-                 same change"
-            );
-        }
+fn deployment_text(result: &DeployResult) -> String {
+    let DeployResult { pack, ruleset, .. } = result;
+    print_warnings(&result.warnings);
+    if result.proposal {
+        return format!(
+            "{pack}: ruleset {ruleset} is proposed and NOT active until a second user submits the same change"
+        );
+    }
+
+    let state = match &result.before {
         Some(before) if before == ruleset => "was already active".to_string(),
         Some(before) => format!("is active, replacing {before}"),
         None => "is active".to_string(),
     };
-    format!("{pack}: ruleset {ruleset}{} {state}\n{}", version_suffix(response), guards(response))
+    format!("{pack}: ruleset {ruleset}{} {state}\n{}", version_suffix(result.version), guards(&result.guards))
 }
 
-fn guards(response: &Json) -> String {
-    match items(&response["guards"]) {
-        [] => String::new(),
-        guards => format!(
-            "\n{}",
-            table(guards, &["policy", "rule", ">expected_percent", "guarded_until", "demoted"])
-        ),
-    }
+fn history(pack: &PackHistory) -> String {
+    let entries = table(
+        &pack.history,
+        &[
+            ("time", |entry| cell(&entry.at)),
+            ("kind", |entry| cell(&entry.kind)),
+            (">version", |entry| cell(&entry.version)),
+            ("ruleset", |entry| cell(&entry.ruleset)),
+            ("author", |entry| cell(&entry.author)),
+            ("command", |entry| cell(&entry.terms.as_ref().map(|terms| &terms.command))),
+            ("note", |entry| cell(&entry.note)),
+        ],
+    );
+    entries + &guards(&pack.guards)
 }
 
-fn differences(response: &Json) -> String {
+fn guards(guards: &[RuleGuard]) -> String {
+    let columns: &[Column<RuleGuard>] = &[
+        ("policy", |guard| cell(&guard.policy)),
+        ("rule", |guard| cell(&guard.rule)),
+        (">expected percent", |guard| cell(&guard.expected_percent)),
+        ("guarded until", |guard| cell(&guard.guarded_until)),
+        ("demoted", |guard| cell(&guard.demoted)),
+    ];
+    if guards.is_empty() { String::new() } else { format!("\n{}", table(guards, columns)) }
+}
+
+fn differences(diff: &PackDiff) -> String {
     let mut text = String::new();
-    for difference in items(&response["differences"]) {
-        text += &format!("{} {}\n", cell(&difference["file"]), cell(&difference["key"]));
-        for (sign, side) in [('-', "before"), ('+', "after")] {
-            text.extend(
-                difference[side]
-                    .as_str()
-                    .unwrap_or_default()
-                    .lines()
-                    .map(|line| format!("  {sign} {}\n", cell(&line.into()))),
-            );
+    for difference in &diff.differences {
+        text += &format!("{} {}\n", cell(&difference.file), cell(&difference.key));
+        for (sign, side) in [('-', &difference.before), ('+', &difference.after)] {
+            for line in side.as_deref().unwrap_or_default().lines() {
+                text += &format!("  {sign} {}\n", sanitized(line));
+            }
         }
     }
     if text.is_empty() { "no difference".to_string() } else { text }

@@ -1,67 +1,98 @@
 //! Renders a backtest or report as one HTML file, with inline SVG plots and no scripts.
 
 use super::{
-    api::{cell, heading, items},
+    api::{Column, cell},
     reports,
 };
 use anyhow::Result;
 use plotters::prelude::*;
-use serde_json::Value as Json;
+use tollgate_analysis::{
+    ranking::ScorePerformance,
+    results::{BacktestResult, PackReport, PolicyPerformance, RulesetComparison},
+};
 
 const TEMPLATE: &str = include_str!("html_report.html");
 
-/// Returns the page for the JSON result of a backtest or report.
-pub(super) fn render(kind: &str, response: &Json) -> Result<String> {
-    let warnings = items(&response["warnings"]).iter();
-    let mut body: String =
-        warnings.map(|it| format!("<p class=\"warning\">{}</p>", escape(&cell(it)))).collect();
-    for policy in items(&response["policies"]) {
-        let performance = policy.get("after").unwrap_or(&policy["all"]);
-        let summary = reports::period_summary(performance)
-            + &reports::capacity_warning(performance, &policy["review_capacity"])
-            + &reports::changes(policy);
-        body += &(element("h2", &cell(&policy["policy"])) + &element("p", &summary));
-        body += &table("Rules", &reports::rule_rows(performance, &policy["before"]), &reports::RULE_COLUMNS);
-        for score in items(&policy["scores"]) {
-            body += &score_section(score)?;
-        }
+pub(super) fn backtest(result: &BacktestResult) -> Result<String> {
+    let mut body = String::new();
+    for warning in &result.warnings {
+        body += &format!("<p class=\"warning\">{}</p>", escape(&cell(warning)));
     }
-    let title = escape(&format!("{kind} of {}", cell(&response["pack"])));
-    Ok(TEMPLATE.replace("{title}", &title).replace("{body}", &body))
+
+    for policy in &result.policies {
+        let comparison = &policy.comparison;
+        body += &element("h2", &policy.policy);
+        body += &policy_section(&comparison.after, Some(comparison), policy.review_capacity, &policy.scores)?;
+    }
+    Ok(page(&format!("Backtest of {}", result.pack), &body))
 }
 
-fn score_section(score: &Json) -> Result<String> {
+pub(super) fn report(report: &PackReport) -> Result<String> {
+    let mut body = String::new();
+    for policy in &report.policies {
+        body += &element("h2", &policy.policy);
+        body += &policy_section(&policy.all, None, policy.review_capacity, &policy.scores)?;
+    }
+    Ok(page(&format!("Report of {}", report.pack), &body))
+}
+
+fn page(title: &str, body: &str) -> String {
+    TEMPLATE.replace("{title}", &escape(title)).replace("{body}", body)
+}
+
+fn policy_section(
+    performance: &PolicyPerformance,
+    comparison: Option<&RulesetComparison>,
+    capacity: Option<u32>,
+    scores: &[ScorePerformance],
+) -> Result<String> {
+    let mut summary =
+        reports::period_summary(performance) + &reports::capacity_warning(performance, capacity);
+    if let Some(comparison) = comparison {
+        summary += &reports::changes(&comparison.changes);
+    }
+
+    let rules = reports::rule_rows(performance, comparison.map(|comparison| &comparison.before));
+    let mut html = element("p", &summary) + &table("Rules", &rules, &reports::rule_columns());
+    for score in scores {
+        html += &score_section(score)?;
+    }
+    Ok(html)
+}
+
+fn score_section(score: &ScorePerformance) -> Result<String> {
     let mut html = element("h3", &reports::score_title(score));
-    if !items(&score["curve"]).is_empty() {
+    if !score.curve.is_empty() {
         let tile = |(name, value): (String, String)| {
             format!("<div>{}{}</div>", element("dt", &name), element("dd", &value))
         };
         html += &format!("<dl>{}</dl>", reports::score_metrics(score).map(tile).concat());
         html += &format!("<div class=\"plots\">{}</div>", plots(score)?.concat());
     }
-    Ok(html + &table("Thresholds", items(&score["thresholds"]), &reports::THRESHOLD_COLUMNS))
+    Ok(html + &table("Thresholds", &score.thresholds, &reports::THRESHOLD_COLUMNS))
 }
 
-fn plots(score: &Json) -> Result<[String; 3]> {
-    let number = |json: &Json| json.as_f64().unwrap_or_default();
-    let curve = |x, y| items(&score["curve"]).iter().map(move |point| (number(&point[x]), number(&point[y])));
+fn plots(score: &ScorePerformance) -> Result<[String; 3]> {
     // Draw steps, because linear interpolation would overstate precision.
-    let steps = curve("recall", "precision")
+    let steps = score
+        .curve
+        .iter()
+        .map(|point| (point.recall, point.precision))
         .scan(0.0, |last, (x, y)| Some([(std::mem::replace(last, x), y), (x, y)]))
         .flatten();
-    let roc = [(0.0, 0.0)].into_iter().chain(curve("false_positive_rate", "recall"));
-    let days = items(&score["days"]);
-    let daily = (0..)
-        .zip(days)
-        .flat_map(|(x, day)| [x, x + 1].map(|x| (f64::from(x), number(&day["precision_at_k"]))));
+    let roc = [(0.0, 0.0)]
+        .into_iter()
+        .chain(score.curve.iter().map(|point| (point.false_positive_rate, point.recall)));
+    let days = &score.days;
+    let daily = (0..).zip(days).flat_map(|(x, day)| [x, x + 1].map(|x| (f64::from(x), day.precision_at_k)));
     let date = |x: &f64| {
-        days.get(*x as usize).filter(|_| x.fract() == 0.0).map_or_else(String::new, |day| cell(&day["day"]))
+        days.get(*x as usize).filter(|_| x.fract() == 0.0).map_or_else(String::new, |day| cell(&day.day))
     };
     let fraction = |x: &f64| format!("{x:.1}");
     Ok([
         plot("Precision-recall curve", ["Recall", "Precision"], steps.collect(), &fraction)?,
         plot("ROC curve", ["False positive rate", "Recall"], roc.collect(), &fraction)?,
-        plot(&format!("Precision at {} per day", score["k"]), ["Day", "Precision"], daily.collect(), &date)?,
+        plot(&format!("Precision at {} per day", score.k), ["Day", "Precision"], daily.collect(), &date)?,
     ])
 }
 
@@ -97,12 +128,12 @@ fn plot(
     Ok(format!("<figure>{}{svg}</figure>", element("figcaption", title)))
 }
 
-fn table(caption: &str, rows: &[Json], columns: &[&str]) -> String {
+fn table<T>(caption: &str, rows: &[T], columns: &[Column<T>]) -> String {
     let mut html = element("caption", caption) + "<tr>";
-    html.extend(columns.iter().map(|column| element("th", heading(column).trim_start_matches('>'))));
+    html.extend(columns.iter().map(|(heading, _)| element("th", heading.trim_start_matches('>'))));
     for row in rows {
         html += "</tr>\n<tr>";
-        html.extend(columns.iter().map(|column| element("td", &cell(&row[column.trim_start_matches('>')]))));
+        html.extend(columns.iter().map(|(_, format)| element("td", &format(row))));
     }
     format!("<div class=\"table\"><table>{html}</tr></table></div>\n")
 }
@@ -119,17 +150,45 @@ fn escape(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::json;
+    use tollgate_analysis::{
+        ranking::{CurvePoint, DailyPrecision},
+        results::{PolicyBacktest, RulePerformance},
+    };
 
     #[test]
     fn page_has_plots_and_escapes_data() {
-        let score = json!({
-            "score": "<script>", "k": 3, "average_precision": 0.625,
-            "curve": [{ "precision": 0.5, "recall": 1, "false_positive_rate": 1 }],
-            "days": [{ "day": "2026-03-02", "precision_at_k": 0.5 }],
-        });
-        let policy = json!({ "all": { "rules": [{ "rule": "<script>" }] }, "scores": [score] });
-        let page = render("Report", &json!({ "warnings": ["<script>"], "policies": [policy] })).unwrap();
+        let script = || "<script>".to_string();
+        let score = ScorePerformance {
+            score: script(),
+            k: 3,
+            average_precision: Some(0.625),
+            curve: vec![CurvePoint { precision: 0.5, recall: 1.0, false_positive_rate: 1.0 }],
+            days: vec![DailyPrecision {
+                day: "2026-03-02".into(),
+                precision_at_k: 0.5,
+                entity_precision_at_k: 0.5,
+            }],
+            ..Default::default()
+        };
+        let rule = RulePerformance { metrics: Default::default(), rule: script(), frauds_alone: 0 };
+        let after = PolicyPerformance { rules: vec![rule], ..Default::default() };
+        let policy = PolicyBacktest {
+            comparison: RulesetComparison { before: Default::default(), after, changes: Vec::new() },
+            policy: "checkout".into(),
+            differing: 0,
+            has_baseline: false,
+            review_capacity: None,
+            scores: vec![score],
+        };
+        let result = BacktestResult {
+            id: None,
+            pack: "shop".into(),
+            policies: vec![policy],
+            guards: Default::default(),
+            warnings: vec![script()],
+        };
+
+        let page = backtest(&result).unwrap();
         assert_eq!(["<svg", "<script", "&lt;script"].map(|text| page.matches(text).count()), [3, 0, 3]);
         assert!(page.contains("<dd>0.625</dd>") && page.contains("2026-03-02"), "{page}");
     }

@@ -2,15 +2,18 @@
 //! that it already has, so a request or the whole command can be repeated.
 
 use super::{
-    api::{Api, cell, items, path},
+    api::{Api, path},
     event_file::{EventFile, FileOptions},
     exit_code,
 };
-use crate::cli::{options, output::grouped};
+use crate::cli::{
+    options,
+    output::{grouped, print_warning, sanitized},
+};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Args;
 use csv::StringRecord;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
@@ -19,8 +22,14 @@ use std::{
     process::ExitCode,
     time::Duration,
 };
+use tollgate_api_http::{
+    arguments::DurationArg,
+    import::{Cell, ImportRequest, ImportResult},
+};
+use tollgate_api_http_admin::packs::PackList;
 use tollgate_client::http::HttpClient;
 use tollgate_config::limits::HTTP_BODY_BYTES_MAX;
+use tollgate_rules::model::ImportDefaults;
 use tollgate_sys::clock;
 
 const REQUEST_ROWS: usize = 5000;
@@ -34,9 +43,6 @@ const ROW_BYTES_MAX: usize = HTTP_BODY_BYTES_MAX / 2;
 /// The time for which a request is retried, which covers a failover or a short restart.
 const RETRY_PERIOD: Duration = Duration::from_secs(60);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
-
-/// The counters in the server's response.
-const COUNTERS: [&str; 5] = ["imported", "adopted", "duplicates", "expired", "labeled"];
 
 #[derive(Args)]
 pub(super) struct Import {
@@ -53,38 +59,27 @@ pub(super) struct Import {
 
 impl Import {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let (file, options) = (EventFile::open(&self.file, &self.options)?, self.options.overrides());
-        let request = json!({
-            "columns": file.data.headers,
-            "label_column": options.label_column,
-            "label_time": options.label_time,
-            "label_delay": options.label_delay_us.map(|delay_us| format!("{}ms", delay_us / 1000)),
-            "time_format": options.time_format,
-            "map": options.columns,
-        });
-        let (path, client, (counts, warnings)) = (self.endpoint()?, self.api.client()?, Default::default());
-        let mut upload = Upload { client, path, request, file, counts, warnings };
-        // A request without rows checks the header.
-        let event_columns = upload.send(Batch::default())?["event_columns"].take();
-        let sent = upload.send_rows(&serde_json::from_value::<Vec<usize>>(event_columns)?);
-        let rejected = upload.file.finish()?;
-        sent.context("the import is incomplete; run the command again to resume it")?;
-        ensure!(upload.file.rows > 0, "{} has no rows", self.file.display());
-        upload.counts.insert("rejected", rejected);
-        self.api.print(&json!(upload.counts), |_| {
-            let names = ["imported", "adopted", "duplicates", "labeled", "rejected"].into_iter();
-            let names = names.filter(|name| *name == "imported" || upload.counts[name] > 0);
-            Vec::from_iter(names.map(|name| format!("{} {name}", grouped(upload.counts[name])))).join(", ")
-        })?;
-        Ok(exit_code(rejected == 0))
+        let mut file = EventFile::open(&self.file, &self.options)?;
+        let upload =
+            Upload::begin(self.api.client()?, self.endpoint()?, &mut file, self.options.overrides())?;
+
+        let sent = upload.send_rows();
+        file.finish()?;
+        let counts = sent.context("the import is incomplete; run the command again to resume it")?;
+        ensure!(file.rows > 0, "{} has no rows", self.file.display());
+
+        self.api.print(&counts, summary)?;
+        Ok(exit_code(counts.rejected == 0))
     }
 
     /// Resolves the policy name and returns the path of its import endpoint.
     fn endpoint(&self) -> Result<String> {
-        let (response, mut all) = (self.api.get(&path(&["packs"]))?, Vec::new());
-        for pack in items(&response["packs"]) {
-            all.extend(items(&pack["policies"]).iter().map(|policy| [cell(&pack["pack"]), cell(policy)]));
+        let list: PackList = self.api.get(&path(&["packs"]))?;
+        let mut all = Vec::new();
+        for pack in list.packs {
+            all.extend(pack.policies.into_iter().map(|policy| [pack.pack.clone(), policy]));
         }
+
         // A pack is named after its directory, with `-` replaced by `_`.
         let wanted = self.policy.trim_end_matches('/').replace('-', "_");
         let is_wanted = |name: &String| name.replace('-', "_") == wanted;
@@ -100,86 +95,154 @@ impl Import {
     }
 }
 
+fn summary(counts: &ImportCounts) -> String {
+    let mut text = format!("{} imported", grouped(counts.imported));
+    for (count, name) in [
+        (counts.adopted, "adopted"),
+        (counts.duplicates, "duplicates"),
+        (counts.labeled, "labeled"),
+        (counts.rejected, "rejected"),
+    ] {
+        if count > 0 {
+            text += &format!(", {} {name}", grouped(count));
+        }
+    }
+    text
+}
+
+/// The totals of all requests of an import.
+#[derive(Default, Serialize)]
+pub(super) struct ImportCounts {
+    pub(super) adopted: u64,
+    pub(super) duplicates: u64,
+    pub(super) expired: u64,
+    pub(super) imported: u64,
+    pub(super) labeled: u64,
+    pub(super) rejected: u64,
+}
+
 /// Consecutive rows of the file.
 #[derive(Default)]
 struct Batch {
     first_row: u64,
     /// The line number and fields of each row, for the rejects file.
     records: Vec<(u64, StringRecord)>,
-    /// The rows as comma-separated JSON arrays.
-    rows: String,
+    rows: Vec<Vec<Option<Cell>>>,
+    encoded_bytes: usize,
     occurrences: Vec<u32>,
 }
 
 /// An import in progress. Requests are sent one at a time, so that simultaneous events keep their file order.
-struct Upload {
+pub(super) struct Upload<'a> {
     client: HttpClient,
     path: String,
-    /// The request without its rows.
-    request: Json,
-    file: EventFile,
-    counts: BTreeMap<&'static str, u64>,
+    request: ImportRequest,
+    file: &'a mut EventFile,
+    /// The file columns from which the server reads events.
+    event_columns: Vec<usize>,
+    counts: ImportCounts,
     warnings: BTreeSet<String>,
 }
 
-impl Upload {
-    fn send_rows(&mut self, event_columns: &[usize]) -> Result<()> {
-        let (mut batch, mut copies) = (Batch::default(), BTreeMap::<u64, u32>::new());
+impl<'a> Upload<'a> {
+    /// Has the import endpoint at `path` check the file's header.
+    pub(super) fn begin(
+        client: HttpClient,
+        path: String,
+        file: &'a mut EventFile,
+        options: ImportDefaults,
+    ) -> Result<Upload<'a>> {
+        let request = ImportRequest {
+            columns: file.data.headers.clone(),
+            label_column: options.label_column,
+            label_time: options.label_time,
+            label_delay: options.label_delay_us.map(DurationArg),
+            time_format: options.time_format,
+            map: options.columns,
+            ..Default::default()
+        };
+        let mut upload = Upload {
+            client,
+            path,
+            request,
+            file,
+            event_columns: Vec::new(),
+            counts: ImportCounts::default(),
+            warnings: BTreeSet::new(),
+        };
+        upload.event_columns = upload.send(Batch::default())?.event_columns;
+        Ok(upload)
+    }
+
+    pub(super) fn send_rows(mut self) -> Result<ImportCounts> {
+        let mut batch = Batch::default();
+        let mut copies = BTreeMap::<u64, u32>::new();
         let hasher = BuildHasherDefault::<DefaultHasher>::default();
+
         while self.file.advance()? {
-            let has_gap = self.file.rows != batch.first_row + batch.records.len() as u64;
-            let is_full = batch.records.len() == REQUEST_ROWS || batch.rows.len() >= REQUEST_BYTES;
-            if is_full || has_gap && !batch.records.is_empty() {
+            let has_gap = self.file.rows != batch.first_row + batch.rows.len() as u64;
+            let is_full = batch.rows.len() == REQUEST_ROWS || batch.encoded_bytes >= REQUEST_BYTES;
+            if is_full || has_gap && !batch.rows.is_empty() {
                 self.send(take(&mut batch))?;
             }
+
             let data = &self.file.data;
-            let row =
-                serde_json::to_string(&Vec::from_iter((0..data.headers.len()).map(|at| data.cell(at))))?;
-            if row.len() > ROW_BYTES_MAX {
-                self.file.rejects.add(
-                    data.line(),
-                    &format!("the row exceeds {ROW_BYTES_MAX} bytes"),
-                    data.record(),
-                );
+            let cell = |column| data.cell(column).map(|text| Cell(text.to_string()));
+            let row = Vec::from_iter((0..data.headers.len()).map(cell));
+            let encoded_bytes = serde_json::to_vec(&row)?.len();
+            if encoded_bytes > ROW_BYTES_MAX {
+                let reason = format!("the row exceeds {ROW_BYTES_MAX} bytes");
+                self.file.rejects.add(data.line(), &reason, data.record());
                 continue;
             }
-            let hash = hasher.hash_one(Vec::from_iter(event_columns.iter().map(|at| data.cell(*at))));
-            batch.occurrences.push(*copies.entry(hash).and_modify(|count| *count += 1).or_default());
-            match batch.records.is_empty() {
-                true => batch.first_row = self.file.rows,
-                false => batch.rows.push(','),
+
+            let event = Vec::from_iter(self.event_columns.iter().map(|column| data.cell(*column)));
+            let occurrence =
+                copies.entry(hasher.hash_one(event)).and_modify(|count| *count += 1).or_default();
+            if batch.rows.is_empty() {
+                batch.first_row = self.file.rows;
             }
-            batch.rows += &row;
+            batch.occurrences.push(*occurrence);
+            batch.rows.push(row);
+            batch.encoded_bytes += encoded_bytes;
             batch.records.push((data.line(), data.record().clone()));
         }
-        self.send(batch).map(drop)
+
+        self.send(batch)?;
+        Ok(ImportCounts { rejected: self.file.rejects.count, ..self.counts })
     }
 
     /// Sends a batch, records its results, and returns the response.
-    fn send(&mut self, Batch { first_row, records, rows, occurrences }: Batch) -> Result<Json> {
-        (self.request["first_row"], self.request["occurrences"]) = (first_row.into(), occurrences.into());
-        let response = self.post(&format!("{{\"rows\":[{rows}],{}", &self.request.to_string()[1..]))?;
-        for name in COUNTERS {
-            *self.counts.entry(name).or_default() += response[name].as_u64().unwrap_or(0);
+    fn send(&mut self, batch: Batch) -> Result<ImportResult> {
+        self.request.first_row = Some(batch.first_row.try_into()?);
+        self.request.rows = batch.rows;
+        self.request.occurrences = batch.occurrences;
+        let result = self.post(&serde_json::to_vec(&self.request)?)?;
+
+        self.counts.adopted += result.adopted;
+        self.counts.duplicates += result.duplicates;
+        self.counts.expired += result.expired;
+        self.counts.imported += result.imported;
+        self.counts.labeled += result.labeled;
+
+        for rejected in &result.rejected {
+            let (line, record) =
+                batch.records.get(rejected.row).context("the server rejected a row that was not sent")?;
+            self.file.rejects.add(*line, &sanitized(&rejected.error), record);
         }
-        for rejected in items(&response["rejected"]) {
-            let record = rejected["row"].as_u64().and_then(|row| records.get(row as usize));
-            let (line, record) = record.context("the server rejected a row that was not sent")?;
-            self.file.rejects.add(*line, &cell(&rejected["error"]), record);
-        }
-        for warning in items(&response["warnings"]).iter().map(cell) {
+        for warning in &result.warnings {
             if self.warnings.insert(warning.clone()) {
-                eprintln!("warning: {warning}");
+                print_warning(warning);
             }
         }
-        Ok(response)
+        Ok(result)
     }
 
     #[expect(clippy::disallowed_methods, reason = "an unavailable server sends no event to wait for")]
-    fn post(&self, body: &str) -> Result<Json> {
+    fn post(&self, body: &[u8]) -> Result<ImportResult> {
         let mut deadline = None;
         loop {
-            let error = match self.client.request("POST", &self.path, body.as_bytes()) {
+            let error = match self.client.request("POST", &self.path, body) {
                 Ok(response) if response.status == 200 => return Ok(serde_json::from_slice(&response.body)?),
                 Ok(response) if matches!(response.status, 502..=504) => response.error_message(),
                 Ok(response) => bail!("{}", response.error_message()),

@@ -1,12 +1,12 @@
 //! `tollgate rules models`, and the transfer of model files to and from a server.
 
-use super::api::{Api, items, path, progress_bar, table};
+use super::api::{Api, cell, path, progress_bar, table};
 use crate::cli::options;
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;
-use serde_json::{Value as Json, json};
 use std::{path::PathBuf, process::ExitCode};
+use tollgate_api_http::model_files::{ModelChunk, ModelFile, ModelFileList, ModelUpload};
 use tollgate_node::settings::packs;
 use tollgate_registry::stored_models::CHUNK_BYTES;
 use tollgate_rules::model_store;
@@ -37,10 +37,21 @@ impl Models {
         }
         if let Some(text) = remove {
             let hash = model_store::referenced_hash(&text).unwrap_or(&text);
-            return api.print(&api.delete(&path(&[ENDPOINT, hash]))?, |_| format!("removed model {hash}"));
+            return api.print(&api.delete::<ModelFile>(&path(&[ENDPOINT, hash]))?, |_| {
+                format!("removed model {hash}")
+            });
         }
-        api.print(&api.get(&path(&[ENDPOINT]))?, |response| {
-            table(items(&response["models"]), &["sha256", ">bytes", "complete", "used_at", "packs"])
+        api.print(&api.get(&path(&[ENDPOINT]))?, |list: &ModelFileList| {
+            table(
+                &list.models,
+                &[
+                    ("sha256", |model| cell(&model.sha256)),
+                    (">bytes", |model| cell(&model.bytes)),
+                    ("complete", |model| cell(&model.complete)),
+                    ("used at", |model| cell(&model.used_at)),
+                    ("packs", |model| cell(&model.packs)),
+                ],
+            )
         })
     }
 }
@@ -55,14 +66,14 @@ pub(super) fn upload(api: &Api, pack: &PackDef) -> Result<()> {
     Ok(())
 }
 
-fn upload_file(api: &Api, file: &str, hash: &str, bytes: &[u8]) -> Result<Json> {
-    let mut model = api.post(&path(&[ENDPOINT, hash]), &json!({ "bytes": bytes.len() }))?;
-    let stored = model["chunks"].as_u64().unwrap_or(0);
+fn upload_file(api: &Api, file: &str, hash: &str, bytes: &[u8]) -> Result<ModelFile> {
+    let mut model: ModelFile =
+        api.post(&path(&[ENDPOINT, hash]), &ModelUpload { bytes: bytes.len() as u64 })?;
     let bar = progress_bar().with_message(format!("uploading {file}"));
     bar.set_length(bytes.len().div_ceil(CHUNK_BYTES) as u64);
-    for (chunk, content) in (0_u64..).zip(bytes.chunks(CHUNK_BYTES)).skip(stored as usize) {
+    for (chunk, content) in (0_u64..).zip(bytes.chunks(CHUNK_BYTES)).skip(model.chunks as usize) {
         bar.set_position(chunk);
-        let body = json!({ "data": STANDARD.encode(content) });
+        let body = ModelChunk { data: STANDARD.encode(content) };
         model = api.post(&path(&[ENDPOINT, hash, &chunk.to_string()]), &body)?;
     }
     Ok(model)
@@ -70,15 +81,14 @@ fn upload_file(api: &Api, file: &str, hash: &str, bytes: &[u8]) -> Result<Json> 
 
 /// Downloads a model file and verifies its hash.
 pub(super) fn download(api: &Api, file: &str, hash: &str) -> Result<Vec<u8>> {
-    let list = api.get(&path(&[ENDPOINT]))?;
-    let model = items(&list["models"]).iter().find(|model| model["sha256"] == hash);
-    let chunks =
-        model.and_then(|model| model["chunks"].as_u64()).with_context(|| model_store::missing(hash))?;
+    let list: ModelFileList = api.get(&path(&[ENDPOINT]))?;
+    let model = list.models.iter().find(|model| model.sha256 == hash);
+    let chunks = model.with_context(|| model_store::missing(hash))?.chunks;
     let (bar, mut bytes) = (progress_bar().with_message(format!("downloading {file}")), Vec::new());
-    bar.set_length(chunks);
+    bar.set_length(chunks.into());
     for chunk in bar.wrap_iter(0..chunks) {
-        let response = api.get(&path(&[ENDPOINT, hash, &chunk.to_string()]))?;
-        STANDARD.decode_vec(response["data"].as_str().unwrap_or_default(), &mut bytes)?;
+        let ModelChunk { data } = api.get(&path(&[ENDPOINT, hash, &chunk.to_string()]))?;
+        STANDARD.decode_vec(data, &mut bytes)?;
     }
     ensure!(model_store::hash(&bytes) == hash, "the download of {file} does not match its hash; try again");
     Ok(bytes)

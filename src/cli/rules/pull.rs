@@ -1,19 +1,22 @@
 //! `tollgate rules pull`, and the file in which a pack directory records the versions it is based on.
 
 use super::{
-    api::{Api, cell, items, path},
+    api::{Api, cell, path},
     models,
 };
 use crate::cli::{explain::version_suffix, options};
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
     process::ExitCode,
+};
+use tollgate_api_http_admin::{
+    packs::{PullRequest, PullResult},
+    versions::VersionReference,
 };
 use tollgate_config::limits;
 use tollgate_node::settings::packs;
@@ -98,14 +101,6 @@ pub(super) struct Pull {
     api: Api,
 }
 
-#[derive(Deserialize)]
-struct Deployed {
-    pack: String,
-    ruleset: String,
-    files: BTreeMap<String, String>,
-    base_files: BTreeMap<String, String>,
-}
-
 /// Decodes the files that belong in a pack directory, and returns the names of the skipped files. File names
 /// are untrusted, because anyone who can deploy chooses them. A name is skipped if it could refer to another
 /// directory or to a kind of file that packs do not use.
@@ -130,13 +125,13 @@ fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
 impl Pull {
     pub(super) fn run(self) -> Result<ExitCode> {
         let name = packs::name_of(&self.directory.canonicalize().unwrap_or_else(|_| self.directory.clone()));
-        let mut body = json!({ "bases": bases(&self.directory)? });
-        if let Some(ruleset) = &self.ruleset {
-            body["ruleset"] = json!(ruleset);
-        }
-        let response = self.api.post(&path(&["packs", &name, "pull"]), &body)?;
-        let version = response["version"].clone();
-        let Deployed { pack, ruleset, files, base_files } = serde_json::from_value(response)?;
+        let request = PullRequest {
+            bases: bases(&self.directory)?,
+            ruleset: self.ruleset.clone().map(VersionReference::Text),
+        };
+        let PullResult { pack, ruleset, version, files, base_files } =
+            self.api.post(&path(&["packs", &name, "pull"]), &request)?;
+
         let (remote, skipped) = decode(files)?;
         for name in skipped {
             eprintln!("warning: skipped {name:?}, which is not a valid name for a file in a pack directory");
@@ -144,9 +139,9 @@ impl Pull {
         let changes = self.update(&decode(base_files)?.0, &remote)?;
         record_base(&self.directory, &ruleset)?;
         let result = json!({ "pack": pack, "ruleset": ruleset, "version": version, "changes": changes });
-        self.api.print(&result, |result| {
-            let changes: String = items(&result["changes"]).iter().map(|line| cell(line) + "\n").collect();
-            format!("{changes}{pack}: pulled ruleset {ruleset}{}", version_suffix(result))
+        self.api.print(&result, |_| {
+            let changes: String = changes.iter().map(|line| cell(line) + "\n").collect();
+            format!("{changes}{pack}: pulled ruleset {ruleset}{}", version_suffix(version))
         })
     }
 

@@ -2,19 +2,19 @@
 //! a server's history.
 
 use super::{
-    api::{cell, items, path, progress_bar},
+    api::progress_bar,
     changes::{LocalPack, Period},
     event_file::{EventFile, FileOptions, is_same_file},
-    exit_code, reports,
+    exit_code, html_report, reports,
 };
 use crate::cli::{
     options,
-    output::{counted, grouped, sanitized},
+    output::{counted, grouped, print_warning, sanitized},
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use clap::Args;
 use indicatif::ProgressBar;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 use std::{
     fs::{self, File},
     io,
@@ -29,8 +29,13 @@ use tollgate_analysis::{
     Progress,
     mapping::ColumnMapping,
     offline::{EventLog, Location, OfflineRun, Rejection},
+    results::BacktestResult,
     select_policy,
     training::{TrainingSet, WARNINGS_KEY},
+};
+use tollgate_api_http_admin::{
+    jobs::{BacktestRequest, training::TrainingSetRequest},
+    packs::Files,
 };
 use tollgate_formats::columnar::{ColumnarError, DatasetWriter, Field, ParquetReader, RowGroup};
 use tollgate_node::{security::random_secret, settings::packs};
@@ -171,33 +176,36 @@ fn in_parallel(count: usize, task: &(dyn Fn(usize) + Sync)) {
     thread::scope(|scope| (0..count).for_each(|number| drop(scope.spawn(move || task(number)))));
 }
 
-fn print_warnings(result: &Json) {
-    items(&result["warnings"]).iter().for_each(|warning| eprintln!("warning: {}", cell(warning)));
-}
-
 impl Backtest {
     pub(super) fn run(self) -> Result<ExitCode> {
         let (result, rejected) =
             if self.replay.events.is_empty() { (self.on_server()?, 0) } else { self.offline()? };
-        print_warnings(&result);
+        result.warnings.iter().for_each(|warning| print_warning(warning));
         self.replay.local.api.print(&result, reports::backtest)?;
-        self.report.write_html("Backtest", &result)?;
+        self.report.write_html(|| html_report::backtest(&result))?;
         Ok(exit_code(rejected == 0))
     }
 
-    fn on_server(&self) -> Result<Json> {
-        let mut body = self.replay.period.body();
-        body["reinstate"] = json!(self.reinstate);
-        self.report.add_to(&mut body);
-        let mut result = self.replay.local.post(&["backtest"], body)?;
-        if let Some((name, policies)) = self.replay.policy.as_ref().zip(result["policies"].as_array_mut()) {
-            policies.retain(|policy| policy["policy"] == **name && policy["after"]["decisions"] != 0);
-            ensure!(!policies.is_empty(), "the pack has no policy {name} with events in the period");
+    fn on_server(&self) -> Result<BacktestResult> {
+        let Replay { local, period, policy, .. } = &self.replay;
+        let request = BacktestRequest {
+            files: local.upload()?,
+            reinstate: self.reinstate,
+            since: period.since,
+            until: period.until,
+            ranking: self.report.ranking(),
+            ..Default::default()
+        };
+        let mut result: BacktestResult = local.api.post(&local.path(&["backtest"]), &request)?;
+
+        if let Some(name) = policy {
+            result.policies.retain(|policy| policy.policy == *name && policy.comparison.after.decisions != 0);
+            ensure!(!result.policies.is_empty(), "the pack has no policy {name} with events in the period");
         }
         Ok(result)
     }
 
-    fn offline(&self) -> Result<(Json, u64)> {
+    fn offline(&self) -> Result<(BacktestResult, u64)> {
         let pack = OfflinePack::read(&self.replay.local.directory)?;
         let (mut result, rejected) = self.replay.offline(&pack, |run, rejected| {
             Ok(run.backtest(self.report.ranking(), &mut ProgressDisplay::new(), rejected)?)
@@ -205,8 +213,18 @@ impl Backtest {
         result
             .warnings
             .extend((rejected > 0).then(|| format!("rejected rows, which are omitted: {rejected}")));
-        Ok((serde_json::to_value(result)?, rejected))
+        Ok((result, rejected))
     }
+}
+
+/// The output of `rules export`.
+#[derive(Serialize)]
+struct ExportSummary {
+    rows: u64,
+    columns: Vec<String>,
+    rejected: u64,
+    warnings: Vec<String>,
+    output: String,
 }
 
 impl Export {
@@ -219,41 +237,40 @@ impl Export {
         ensure!(output.is_file() || !output.exists(), "--output must be a regular file, but {name} is not");
         // The file gets its name only when it is complete.
         let partial = output.with_added_extension("partial");
-        let mut result = self.write(&partial).inspect_err(|_| drop(fs::remove_file(&partial)))?;
+        let result = self.write(&partial).inspect_err(|_| drop(fs::remove_file(&partial)))?;
         fs::rename(&partial, output).with_context(|| format!("cannot create {name}"))?;
-        result["output"] = json!(name);
-        print_warnings(&result);
+        result.warnings.iter().for_each(|warning| print_warning(warning));
         replay.local.api.print(&result, |result| {
-            let rows = counted(grouped(result["rows"].as_u64().unwrap_or(0)), "row");
-            format!("{name}: {rows}, {}", counted(items(&result["columns"]).len(), "column"))
+            let rows = counted(grouped(result.rows), "row");
+            format!("{name}: {rows}, {}", counted(result.columns.len(), "column"))
         })?;
-        Ok(exit_code(result["rejected"] == 0))
+        Ok(exit_code(result.rejected == 0))
     }
 
     /// Writes and validates the file, and returns a summary of it.
-    fn write(&self, path: &Path) -> Result<Json> {
+    fn write(&self, path: &Path) -> Result<ExportSummary> {
         let file = File::create(path).with_context(|| format!("cannot create {}", path.display()))?;
         let rejected =
             if self.replay.events.is_empty() { self.download(file).map(|()| 0) } else { self.offline(file) }?;
         let written = ParquetReader::open(File::open(path)?).context("the export is incomplete")?;
-        let columns = Vec::from_iter(written.columns().iter().map(|(name, _)| name));
-        let warnings: Json = serde_json::from_str(written.metadata(WARNINGS_KEY).unwrap_or("[]"))?;
-        Ok(
-            json!({ "rows": written.row_count(), "columns": columns, "rejected": rejected, "warnings": warnings }),
-        )
+        Ok(ExportSummary {
+            rows: written.row_count(),
+            columns: written.columns().iter().map(|(name, _)| name.clone()).collect(),
+            rejected,
+            warnings: serde_json::from_str(written.metadata(WARNINGS_KEY).unwrap_or("[]"))?,
+            output: self.output.display().to_string(),
+        })
     }
 
     fn download(&self, mut file: File) -> Result<()> {
         let Replay { local, period, policy, .. } = &self.replay;
-        let mut body = period.body();
-        body["policy"] = json!(policy);
-        if local.directory.exists() || !local.directory.to_str().is_some_and(is_name) {
-            let pack = packs::read(&local.directory)?;
-            super::models::upload(&local.api, &pack)?;
-            body["files"] = pack.files.into_iter().collect();
-        }
-        let mut response =
-            local.api.download(&path(&["packs", &packs::name_of(&local.directory), "export"]), &body)?;
+        let is_deployed_pack = !local.directory.exists() && local.directory.to_str().is_some_and(is_name);
+        let files = if is_deployed_pack { Files::new() } else { local.upload()? };
+        let request =
+            TrainingSetRequest { policy: policy.clone(), files, since: period.since, until: period.until };
+
+        let path = local.path(&["export"]);
+        let mut response = local.api.download(&path, &request)?;
         io::copy(&mut response, &mut file).map(drop).context("the export is incomplete; see the server log")
     }
 

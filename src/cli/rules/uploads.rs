@@ -2,18 +2,26 @@
 //! is safe to repeat.
 
 use super::{
-    api::{Api, Attribution, cell, items, path},
+    api::{Api, Attribution, cell, path},
     casework::Policy,
     csv_file::{Columns, send_in_batches},
 };
 use crate::cli::options;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use serde_json::{Value as Json, json};
-use std::{collections::BTreeSet, path::PathBuf, process::ExitCode, time::Duration};
+use serde_json::json;
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 use tollgate_analysis::times::parse_time;
-use tollgate_rules::model::iso;
-use tollgate_schema::{duration, timestamp};
+use tollgate_api_http::{
+    arguments::{DurationArg, TimestampArg},
+    lists::{ListChangeRequest, ListChangeResult, NewListEntry},
+};
+use tollgate_api_http_admin::casework::{LabelEntry, LabelRequest, LabelResult};
+use tollgate_rules::{
+    model::iso,
+    runtime::{labels::LabelValue, lists::EntryText},
+};
+use tollgate_schema::duration;
 use tollgate_sys::clock;
 
 /// Maximum number of unknown IDs in the text output.
@@ -48,8 +56,8 @@ pub(super) struct Label {
     #[arg(long, value_name = "NAME", requires = "ids", conflicts_with = "label_delay")]
     label_time: Option<String>,
     /// Time from each event until its label became known, such as 7d
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    label_delay: Option<Duration>,
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse_us)]
+    label_delay: Option<i64>,
     /// Name of the CSV column that contains the key of the first entity, if customers can share an event ID
     #[arg(long, value_name = "NAME", requires = "ids")]
     key_column: Option<String>,
@@ -73,8 +81,8 @@ pub(super) struct List {
     #[arg(requires = "file", conflicts_with = "entries")]
     heading: Option<String>,
     /// Lifetime of the entries, such as 7d [default: no expiry]
-    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
-    lasts: Option<Duration>,
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse_us)]
+    lasts: Option<i64>,
     /// Remove the entries instead of adding them
     #[arg(long, conflicts_with = "lasts")]
     remove: bool,
@@ -95,18 +103,18 @@ impl Upload {
 
 impl Label {
     /// Converts the selected fields of a line to an element of the request's `labels`.
-    fn entry(&self, line: &[String]) -> Result<Json> {
+    fn entry(&self, line: &[String]) -> Result<LabelEntry> {
         let (id, mut fields) = (&line[0], line[1..].iter());
         let label = self.label.as_ref().or_else(|| fields.next()).filter(|label| !label.is_empty());
         let [time, key] =
             [&self.label_time, &self.key_column].map(|name| name.as_ref().and_then(|_| fields.next()));
         let known_at = time.filter(|_| label.is_some()).map(|text| {
-            let known_at = parse_time(text).map(|known_us| timestamp::Display(known_us).to_string());
+            let known_at = parse_time(text).map(TimestampArg);
             known_at.with_context(|| {
                 format!("invalid label time {text:?} for {id}; use the format 2026-03-02 10:00:00")
             })
         });
-        Ok(json!([id, label, known_at.transpose()?, key]))
+        Ok(LabelEntry(id.clone(), label.cloned().map(LabelValue::Text), known_at.transpose()?, key.cloned()))
     }
 
     fn run(self) -> Result<ExitCode> {
@@ -128,16 +136,18 @@ impl Label {
         };
         let (mut warnings, mut ambiguous) = (BTreeSet::new(), 0);
         send_in_batches(&self.file, &columns, |lines| {
-            let labels: Json = lines.iter().map(|line| self.entry(line)).collect::<Result<_>>()?;
-            let delay = self.label_delay.map(|delay| format!("{}s", delay.as_secs()));
-            let response = api.post(
-                &policy.policy_path("labels"),
-                &json!({ "column": self.column, "labels": labels, "delay": delay }),
-            )?;
-            labeled += response["labelled"].as_u64().unwrap_or(0);
-            unknown.extend_from_slice(items(&response["unknown"]));
-            ambiguous += items(&response["ambiguous"]).len();
-            warnings.extend(items(&response["warnings"]).iter().map(cell));
+            let labels = lines.iter().map(|line| self.entry(line)).collect::<Result<_>>()?;
+            let request = LabelRequest {
+                column: self.column.clone(),
+                labels,
+                delay: self.label_delay.map(DurationArg),
+            };
+            let result: LabelResult = api.post(&policy.policy_path("labels"), &request)?;
+
+            labeled += result.labeled;
+            unknown.extend(result.unknown);
+            ambiguous += result.ambiguous.len();
+            warnings.extend(result.warnings.iter().map(cell));
             Ok(())
         })?;
         warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
@@ -146,7 +156,7 @@ impl Label {
                 0 => format!("{labeled} labeled"),
                 count => format!(
                     "{labeled} labeled, {count} unknown, such as {}",
-                    cell(&json!(unknown[..count.min(UNKNOWN_IDS_SHOWN_MAX)]))
+                    cell(&unknown[..count.min(UNKNOWN_IDS_SHOWN_MAX)].join(", "))
                 ),
             })?;
         ensure!(
@@ -164,17 +174,30 @@ impl Label {
 
 impl List {
     fn run(self) -> Result<ExitCode> {
-        let until = self.lasts.map(|lasts| iso(clock::wall_us() + lasts.as_micros() as i64));
-        let (author, count_key, mut count) =
-            (self.attribution.author(), if self.remove { "removed" } else { "put" }, 0);
+        let until = self.lasts.map(|lasts_us| iso(clock::wall_us() + lasts_us));
+        let author = self.attribution.author().map(|author| author.0);
+        let count_key = if self.remove { "removed" } else { "put" };
+        let mut count = 0;
+
         let mut send = |entries: Vec<&str>| {
-            let put = entries.iter().map(|entry| json!({ "entry": entry, "until": until, "reason": self.attribution.reason, "author": author }));
-            let body = if self.remove {
-                json!({ "remove": entries })
-            } else {
-                json!({ "put": put.collect::<Json>() })
-            };
-            count += self.api.post(&path(&["lists", &self.list]), &body)?[count_key].as_u64().unwrap_or(0);
+            let mut request = ListChangeRequest::default();
+            for text in entries {
+                let entry = EntryText(text.to_string());
+                if self.remove {
+                    request.remove.push(entry);
+                } else {
+                    let reason = self.attribution.reason.clone();
+                    request.put.push(NewListEntry {
+                        entry,
+                        until: until.clone(),
+                        reason,
+                        author: author.clone(),
+                    });
+                }
+            }
+
+            let result: ListChangeResult = self.api.post(&path(&["lists", &self.list]), &request)?;
+            count += if self.remove { result.removed } else { result.put as i64 };
             Ok(())
         };
         match &self.file {

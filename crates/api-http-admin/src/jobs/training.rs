@@ -14,7 +14,7 @@ use axum::{
 };
 use bytes::Bytes;
 use hyper::body::Frame;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::{
     future::poll_fn,
     io::{self, Write},
@@ -34,21 +34,21 @@ const CHUNK_BYTES: usize = 256 << 10;
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The features and period of a training set.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(super) struct TrainingSetRequest {
+pub struct TrainingSetRequest {
     /// The policy. It is required if the pack has several that accept events.
-    policy: Option<String>,
+    pub policy: Option<String>,
     /// The file contents by name. If empty, the deployed pack is used.
     #[serde(default)]
     #[schema(value_type = BTreeMap<String, String>)]
-    files: Files,
+    pub files: Files,
     /// The earliest event time to include.
     #[schema(value_type = Option<String>)]
-    since: Option<TimestampArg>,
+    pub since: Option<TimestampArg>,
     /// The event time at which to stop, exclusive.
     #[schema(value_type = Option<String>)]
-    until: Option<TimestampArg>,
+    pub until: Option<TimestampArg>,
 }
 
 pub(super) fn routes() -> Routes<JobState> {

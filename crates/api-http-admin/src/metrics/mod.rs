@@ -314,7 +314,7 @@ fn backup(out: &mut Exposition, backup: &BackupStatus) {
 fn limits(out: &mut Exposition, ports: &PortsStatus) {
     let mut connections = out.gauge("tollgate_connections", "Open connections, by protocol.");
     for port in ports.all() {
-        connections.sample(&[("protocol", port.protocol)], port.connections);
+        connections.sample(&[("protocol", port.protocol.as_str())], port.connections);
     }
     let mut rejected = out.counter(
         "tollgate_connections_refused_total",
@@ -322,7 +322,7 @@ fn limits(out: &mut Exposition, ports: &PortsStatus) {
     );
     for port in ports.all() {
         for by_reason in &port.refused {
-            let labels = [("protocol", port.protocol), ("reason", by_reason.reason)];
+            let labels = [("protocol", port.protocol.as_str()), ("reason", by_reason.reason.as_str())];
             rejected.sample(&labels, by_reason.connections);
         }
     }

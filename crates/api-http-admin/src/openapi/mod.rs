@@ -8,7 +8,7 @@ mod deployed;
 mod values;
 mod webhooks;
 
-use crate::{HttpContext, access::SESSION_COOKIE, arguments::Json, budget, error::ErrorResponse};
+use crate::{HttpContext, access::SESSION_COOKIE, arguments::Json, budget};
 use axum::{
     Extension,
     extract::State,
@@ -21,6 +21,7 @@ use tollgate_api_http::{
     console, route,
     routing::{Requirement, Route, RouteTable, Routes, operations},
 };
+use tollgate_protocol::http::ErrorResponse;
 use tollgate_registry::Registry;
 use utoipa::OpenApi as _;
 
@@ -28,7 +29,7 @@ use utoipa::OpenApi as _;
 #[derive(utoipa::OpenApi)]
 #[openapi(
     info(title = "Tollgate", description = "Submit events, call procedures, run SQL and manage the server."),
-    components(schemas(ErrorResponse<'_>))
+    components(schemas(ErrorResponse))
 )]
 struct Root;
 

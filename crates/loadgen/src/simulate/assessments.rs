@@ -1,6 +1,7 @@
 //! Statistics for payments assessed over HTTP.
 
 use super::tally::Failures;
+use anyhow::{Result, anyhow, bail};
 use serde::Deserialize;
 use std::{collections::BTreeMap, time::Duration};
 use tollgate_client::{http::HttpResponse, latency::Latency};
@@ -16,14 +17,13 @@ pub struct Assessment {
 
 impl Assessment {
     /// Parses an HTTP response, or returns the reason why it contains no decision.
-    pub fn from_response(response: &HttpResponse) -> Result<Assessment, String> {
+    pub fn from_response(response: &HttpResponse) -> Result<Assessment> {
         if response.status == 200 {
             return serde_json::from_slice(&response.body)
-                .map_err(|error| format!("the response is not a valid decision: {error}"));
+                .map_err(|error| anyhow!("the response is not a valid decision: {error}"));
         }
-        let error_body = serde_json::from_slice::<serde_json::Value>(&response.body).unwrap_or_default();
-        let message = error_body["error"]["message"].as_str().unwrap_or("no reason given");
-        Err(format!("{}: {message}", response.status))
+        let message = response.error().map_or("no reason given".to_string(), |error| error.message);
+        bail!("{}: {message}", response.status)
     }
 }
 
@@ -52,7 +52,7 @@ pub struct AssessmentTally {
 }
 
 impl AssessmentTally {
-    pub fn add(&mut self, outcome: Result<Assessment, String>, took: Duration) {
+    pub fn add(&mut self, outcome: Result<Assessment>, took: Duration) {
         self.latency.record(took);
         self.interval.record(took);
         match outcome {
@@ -62,7 +62,7 @@ impl AssessmentTally {
                 *count += 1;
                 *score = if *count == 1 { risk_score } else { risk_score.min(*score) };
             }
-            Err(reason) => self.failures.add(&reason),
+            Err(error) => self.failures.add(&error.to_string()),
         }
     }
 
@@ -89,7 +89,7 @@ impl AssessmentTally {
 mod tests {
     use super::*;
 
-    fn parse(status: u16, body: &str) -> Result<Assessment, String> {
+    fn parse(status: u16, body: &str) -> Result<Assessment> {
         Assessment::from_response(&HttpResponse { status, body: body.as_bytes().to_vec() })
     }
 

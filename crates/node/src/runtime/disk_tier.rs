@@ -9,7 +9,7 @@ mod scratch;
 use super::{executors::Executors, snapshot_thread::log_reserve_bytes, status_board::StatusBoard};
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{File, TryLockError},
@@ -80,7 +80,7 @@ impl CompactionLimits {
 }
 
 /// The size and activity of the disk tier. Counters are totals since startup.
-#[derive(Clone, Copy, Debug, Default, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct DiskTierStats {
     /// Size of the current data files.
     pub bytes: u64,

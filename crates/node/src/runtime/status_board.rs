@@ -1,7 +1,7 @@
 //! Metrics published by the node's threads. Readers never need the lock of the scheduler or a partition.
 
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{collections::BTreeMap, sync::Arc};
 use tollgate_cluster::log::LogStats;
 use tollgate_engine::{counters::Counters, expiry::ExpiryCounts, partition::Partition};
@@ -36,7 +36,7 @@ pub struct PartitionMetrics {
 }
 
 /// This node's replication role and position for one partition.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PartitionRole {
     pub partition: u16,
     pub leads: bool,

@@ -8,7 +8,7 @@ use super::thread::join;
 use anyhow::{Context, Result};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     sync::{
         Arc, OnceLock,
@@ -73,7 +73,7 @@ enum Escalation {
 }
 
 /// The status of a long-running call, as reported to operators.
-#[derive(Clone, Debug, PartialEq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LongCall {
     pub procedure: String,
     /// `None` for a multi-partition call.

@@ -141,12 +141,12 @@ impl DeploymentTerms {
 }
 
 /// An entry in a pack's deployment history.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct DeploymentEntry {
     /// The time of the change.
     pub at: String,
     /// One of `deployment`, `rollback`, `proposal`, `shadow`, `end of shadow` and `demotion`.
-    pub kind: &'static str,
+    pub kind: String,
     /// The pack version.
     pub ruleset: String,
     /// The version number, or null if the ruleset has never been active.
@@ -159,7 +159,7 @@ pub struct DeploymentEntry {
 }
 
 /// The options of a proposal, which its approver must repeat.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ProposalTerms {
     /// Whether a rollback is proposed.
     pub rollback: bool,
@@ -227,7 +227,7 @@ impl Deployment {
     pub fn describe(&self, versions: &Versions) -> DeploymentEntry {
         DeploymentEntry {
             at: iso(self.at_us),
-            kind: self.kind.name(),
+            kind: self.kind.name().to_string(),
             ruleset: Ruleset(self.ruleset).to_string(),
             version: versions.number(Ruleset(self.ruleset)),
             sha256: self.endorsement().map(|endorsement| endorsement.sha256),

@@ -10,7 +10,7 @@ use std::{
 use tollgate_schema::catalog::PackDef;
 
 /// An addition, removal or change.
-#[derive(Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = PackDifference)]
 pub struct Difference {
     pub file: String,

@@ -13,6 +13,7 @@ use crate::model::{
     ColumnSource, DataSources, DecisionId, EventTable, HistoryPath, LedgerKind, Policies, Policy, PolicyName,
     iso,
 };
+use serde::{Deserialize, Serialize};
 use std::{borrow::Cow, sync::Arc};
 use tollgate_procedures::{
     abort::Abort,
@@ -55,7 +56,7 @@ message! {
 }
 
 /// A label in a request or a test case.
-#[derive(Debug, serde::Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 #[serde(untagged, expecting = "a label must be a string or a boolean")]
 pub enum LabelValue {
     Text(String),

@@ -7,7 +7,10 @@ use crate::{
     formats::tokens::{INVALID_NUMBER, TokenKey},
     model::{DecisionId, LIST_MARKER, ListUse, Policies, hex, parse_id},
 };
-use serde::de::{Deserialize, Deserializer, Visitor};
+use serde::{
+    Serialize,
+    de::{Deserialize, Deserializer, Visitor},
+};
 use std::{fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
@@ -80,7 +83,7 @@ fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> 
 }
 
 /// A list entry in JSON or TOML. Accepts a string or an integer.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct EntryText(pub String);
 
 impl utoipa::PartialSchema for EntryText {

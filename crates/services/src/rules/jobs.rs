@@ -10,7 +10,7 @@ pub use erasure::{Erasure, ErasureResult};
 
 use super::RulesService;
 use anyhow::{Result, bail, ensure};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{
     cell::RefCell,
     rc::Rc,
@@ -66,10 +66,10 @@ pub fn is_disk_error(error: &anyhow::Error) -> bool {
 }
 
 /// A progress update of a job.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct JobProgress {
     /// The current phase.
-    pub progress: &'static str,
+    pub progress: String,
     /// The number of completed steps in this phase.
     pub done: u64,
     /// The total number of steps in this phase, if known.
@@ -77,7 +77,7 @@ pub struct JobProgress {
 }
 
 /// The result of running a scheduled policy.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ScheduledRunResult {
     pub policy: String,
     /// The number of entities evaluated.
@@ -215,7 +215,11 @@ impl Job {
     fn report_progress(&mut self) -> Result<(), Abort> {
         self.last_report = clock::now();
         self.check_revoked()?;
-        if !(self.send_progress)(JobProgress { progress: self.phase, done: self.done, of: self.total }) {
+        if !(self.send_progress)(JobProgress {
+            progress: self.phase.to_string(),
+            done: self.done,
+            of: self.total,
+        }) {
             return Err(Abort::user("job canceled because the client disconnected"));
         }
         Ok(())

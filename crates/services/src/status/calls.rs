@@ -1,7 +1,7 @@
 //! Outcome counts and latency of client calls across all front ends.
 
 use hdrhistogram::Histogram;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tollgate_engine::{
     counters::{Counters, ProcedureCounters},
     long_calls::ShortProcedures,
@@ -16,9 +16,10 @@ use tollgate_node::{
 use tollgate_procedures::transaction::RULES_MAX;
 use tollgate_registry::{Registry, registry::RegisteredProcedure};
 use tollgate_rules::Policy;
+use tollgate_sys::clock;
 
 /// Call statistics since the node started.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CallStatus {
     /// Per-procedure statistics, in registration order.
     pub procedures: Vec<ProcedureStatus>,
@@ -33,7 +34,7 @@ pub struct CallStatus {
 }
 
 /// One procedure's calls, by outcome.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ProcedureStatus {
     pub name: String,
     pub committed: u64,
@@ -45,12 +46,14 @@ pub struct ProcedureStatus {
     pub repeated: u64,
     /// Whether the procedure is considered short enough to run inline on the executor.
     pub is_short: bool,
+    /// The mean execution time of the sampled calls, in nanoseconds.
+    pub mean_ns: Option<u64>,
     /// Hit counts of all named rules, and of unnamed rules that have matched.
     pub rules: Vec<RuleStatus>,
 }
 
 /// The hit count of one rule.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = RuleHitCount)]
 pub struct RuleStatus {
     /// The rule's name, or its number if it has none.
@@ -60,7 +63,7 @@ pub struct RuleStatus {
 }
 
 /// Decisions of committed calls, by outcome.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = DecisionCounters)]
 pub struct DecisionStatus {
     pub accepted: u64,
@@ -71,22 +74,23 @@ pub struct DecisionStatus {
 }
 
 /// A histogram of call latency, measured from socket read to reply.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LatencyStatus {
     pub calls: u64,
     pub sum_us: u64,
     pub buckets: Vec<LatencyBucket>,
+    pub recent: RecentLatency,
 }
 
 /// A cumulative histogram bucket: the number of calls that took at most `up_to_us`.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LatencyBucket {
     pub up_to_us: u64,
     pub calls: u64,
 }
 
 /// Latency percentiles of the last completed interval.
-#[derive(Clone, Copy, Debug, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RecentLatency {
     /// The end of the interval, in milliseconds since the Unix epoch.
     pub end_ms: i64,
@@ -133,6 +137,7 @@ impl CallStatus {
                 calls: histogram.len(),
                 sum_us: latency.sum_us(),
                 buckets: buckets(&histogram),
+                recent: RecentLatency::gather(latency, clock::wall_us() / 1000),
             },
         }
     }
@@ -166,6 +171,7 @@ fn procedure(
         failed: failures,
         repeated: repeats,
         is_short,
+        mean_ns: counted.timed.execution_ns.sum.checked_div(counted.timed.calls),
         rules: match registered.decision_policy() {
             Some(policy) => rules_of_policy(policy),
             None => rules_by_number(&registered.rules(), counted),
@@ -195,6 +201,7 @@ impl ProcedureStatus {
         self.aborted += other.aborted;
         self.failed += other.failed;
         self.repeated += other.repeated;
+        self.mean_ns = other.mean_ns.or(self.mean_ns);
         // The later registration has the active rules.
         if !other.rules.is_empty() {
             self.rules.clone_from(&other.rules);

@@ -5,7 +5,7 @@
 //! space that the data would take if it were flushed now.
 
 use super::node_status::ProcessMonitor;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use tollgate_node::runtime::disk_tier::{DiskTierStats, tiered_tables};
 use tollgate_registry::Registry;
@@ -22,14 +22,14 @@ const HORIZON_S: f64 = 3_650.0 * 86_400.0;
 const RETAINED_SNAPSHOTS: f64 = 2.0;
 
 /// The remaining capacity of a node.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct CapacityStatus {
     pub memory: Projection,
     pub disk: Projection,
 }
 
 /// The growth of the data in memory or on disk over the last hour.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Projection {
     /// The space left until writes are rejected. For memory, this includes cached and unflushed rows.
     pub available_bytes: u64,

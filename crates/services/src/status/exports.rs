@@ -1,6 +1,6 @@
 //! The progress and errors of exports, as reported to operators.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tollgate_engine::{call::PartitionId, high_watermarks::HighWatermarks};
 
 /// A provider of export status.
@@ -10,7 +10,7 @@ pub trait ExportStatusSource: Send + Sync {
 }
 
 /// The files that a Parquet export has written since this node started.
-#[derive(Clone, Debug, Default, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LakeFiles {
     #[schema(required = false)]
     pub files: u64,
@@ -20,7 +20,7 @@ pub struct LakeFiles {
 }
 
 /// The state of one partition's export.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ExportState {
     /// The export is determining its starting position.
@@ -33,10 +33,10 @@ pub enum ExportState {
 }
 
 /// The current status of one partition's export.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PartitionExportStatus {
     pub export: String,
-    pub mode: &'static str,
+    pub mode: String,
     pub stream: String,
     #[schema(value_type = u16)]
     pub partition: PartitionId,

@@ -12,7 +12,7 @@ use super::{
     storage::StorageStatus,
 };
 use parking_lot::Mutex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_engine::{high_watermarks::HighWatermarks, long_calls::ShortProcedures};
@@ -103,7 +103,7 @@ pub struct NodeStatus {
 }
 
 /// Write-ahead log statistics.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct LogStatus {
     /// Total size of the records.
     pub bytes: u64,
@@ -121,7 +121,7 @@ pub struct LogStatus {
 }
 
 /// Connection statistics of all client ports.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PortsStatus {
     pub volt: PortStatus,
     pub http: PortStatus,
@@ -130,9 +130,9 @@ pub struct PortsStatus {
 }
 
 /// Connection statistics of one port.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PortStatus {
-    pub protocol: &'static str,
+    pub protocol: String,
     pub connections: usize,
     /// The connection limit, excluding the slots reserved for operators.
     pub connections_max: usize,
@@ -141,14 +141,14 @@ pub struct PortStatus {
 }
 
 /// The number of connections that were rejected or closed for one reason.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct RefusedConnections {
-    pub reason: &'static str,
+    pub reason: String,
     pub connections: u64,
 }
 
 /// Resource usage of the process. Unavailable values are 0 or `None`.
-#[derive(Clone, Copy, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ProcessStatus {
     /// Start time in milliseconds since the Unix epoch.
     pub started_ms: i64,
@@ -172,7 +172,7 @@ pub struct ProcessStatus {
 }
 
 /// Resources of the host. Unavailable values are 0 or empty.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct MachineStatus {
     pub hostname: String,
     /// Number of CPUs available to this process.
@@ -257,10 +257,12 @@ impl PortsStatus {
 
 impl PortStatus {
     fn of(port: &Port) -> PortStatus {
-        let refused = Reason::ALL
-            .map(|reason| RefusedConnections { reason: reason.label(), connections: port.refused(reason) });
+        let refused = Reason::ALL.map(|reason| RefusedConnections {
+            reason: reason.label().to_string(),
+            connections: port.refused(reason),
+        });
         PortStatus {
-            protocol: port.protocol,
+            protocol: port.protocol.to_string(),
             connections: port.connection_count(),
             connections_max: port.capacity(),
             refused: refused.to_vec(),

@@ -1,6 +1,6 @@
 //! Node health and readiness.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::{sync::Arc, time::Instant};
 use tollgate_cluster::consensus::Outage;
 use tollgate_node::{
@@ -47,7 +47,7 @@ pub struct ServiceStatus {
 }
 
 /// The overall state of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
     /// The node is loading its snapshots and log.

@@ -1,6 +1,6 @@
 //! Row counts and memory usage of the node's tables, streams and views.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tollgate_engine::expiry::ExpiryCounts;
 use tollgate_node::{
     calls::router::CallRouter,
@@ -10,7 +10,7 @@ use tollgate_schema::catalog::{Catalog, TableId};
 use tollgate_storage::TableMemory;
 
 /// Storage statistics of a node.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct StorageStatus {
     /// Totals across all partitions. Rows of a replicated table are counted once.
     pub tables: Vec<TableStatus>,
@@ -18,7 +18,7 @@ pub struct StorageStatus {
 }
 
 /// Storage statistics of one partition.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct PartitionStorage {
     pub partition: u16,
     pub tables: Vec<TableStatus>,
@@ -26,7 +26,7 @@ pub struct PartitionStorage {
 }
 
 /// Statistics of a table, stream or view.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct TableStatus {
     /// The table's index in the catalog.
     #[schema(value_type = u16)]
@@ -48,7 +48,7 @@ pub struct TableStatus {
 }
 
 /// Counts of rows deleted by TTL expiry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct ExpiryStatus {
     /// Rows deleted since startup.
     pub rows: u64,
@@ -59,7 +59,7 @@ pub struct ExpiryStatus {
 }
 
 /// The offset range of a stream in one partition.
-#[derive(Clone, Debug, Serialize, utoipa::ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct StreamStatus {
     pub name: String,
     /// The offset of the oldest retained row.

@@ -11,16 +11,19 @@ use crate::simulate::{
 };
 use anyhow::{Context, Result, anyhow, ensure};
 use parking_lot::Mutex;
-use serde_json::{Value as Json, json};
+use serde::Serialize;
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
+use tollgate_api_http::lists::{ListChangeRequest, NewListEntry};
+use tollgate_api_http_admin::casework::{LabelEntry, LabelRequest};
 use tollgate_client::{
     ClientError, Credentials, Pipeline, ServerAddress,
     http::{HttpClient, HttpResponse},
     pacer::Pacer,
 };
+use tollgate_rules::runtime::{labels::LabelValue, lists::EntryText};
 use tollgate_schema::codec::ParamWriter;
 use tollgate_sys::clock;
 
@@ -39,8 +42,10 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fills the user blocklist and tags the risky accounts.
 pub fn prepare(server: &ServerAddress, http: &ServerAddress) -> Result<()> {
-    let put: Vec<_> = payments::blocked_users().map(|user| json!({ "entry": user })).collect();
-    post(http, BLOCKED_USERS, &json!({ "put": put })).context("cannot fill the blocklist")?;
+    let entry = |user| NewListEntry { entry: EntryText(user), until: None, reason: None, author: None };
+    let request =
+        ListChangeRequest { put: payments::blocked_users().map(entry).collect(), remove: Vec::new() };
+    post(http, BLOCKED_USERS, &request).context("cannot fill the blocklist")?;
     let tagged = call_each(server, "RISK_TAGS.upsert", payments::risk_tags(), |(account, level), params| {
         params.put_str(account).put_i8(*level);
     });
@@ -58,14 +63,20 @@ pub fn load_history(server: &ServerAddress, http: &ServerAddress, pack: &str) ->
     let (reported, unreported): (Vec<PastTransaction>, _) = payments::past_month()
         .filter(|payment| payment.is_fraud)
         .partition(|payment| payment.age_us > CHARGEBACK_DELAY_US);
-    let labels: Vec<_> = reported.iter().map(|payment| [&payment.transaction_id, "chargeback"]).collect();
-    post(http, &format!("/api/v1/packs/{pack}/policies/transactions/labels"), &json!({ "labels": labels }))?;
+    let request = label_request(reported.into_iter().map(|payment| payment.transaction_id), "chargeback");
+    post(http, &format!("/api/v1/packs/{pack}/policies/transactions/labels"), &request)?;
     Ok(unreported.into_iter().map(|payment| payment.transaction_id).collect())
 }
 
-fn post(http: &ServerAddress, path: &str, body: &Json) -> Result<()> {
+/// Returns a request that gives all the events the same label.
+pub(super) fn label_request(ids: impl IntoIterator<Item = String>, label: &str) -> LabelRequest {
+    let entry = |id| LabelEntry(id, Some(LabelValue::Text(label.to_string())), None, None);
+    LabelRequest { column: None, labels: ids.into_iter().map(entry).collect(), delay: None }
+}
+
+fn post(http: &ServerAddress, path: &str, body: &impl Serialize) -> Result<()> {
     let client = HttpClient::new(http, &Credentials::from_env()?)?;
-    let response = client.request("POST", path, body.to_string().as_bytes())?;
+    let response = client.request("POST", path, &serde_json::to_vec(body)?)?;
     ensure!(response.status == 200, "{}", String::from_utf8_lossy(&response.body));
     Ok(())
 }
@@ -157,7 +168,7 @@ impl Sender<'_> {
             let Some((payment, due)) = next else { return };
             self.tally.lock().sent += 1;
             let body = serde_json::to_vec(&payment).expect("a payment is serializable");
-            let response = self.send(&body).map_err(|error| error.to_string());
+            let response = self.send(&body).map_err(anyhow::Error::from);
             let outcome = response.and_then(|response| Assessment::from_response(&response));
             self.tally.lock().add(outcome, due.elapsed());
         }

@@ -1,12 +1,24 @@
 //! Replays the marketplace's history through the HTTP API, including deployments, verdicts and chargebacks.
 
-use super::DriverContext;
+use super::{DriverContext, payments::label_request};
 use crate::simulate::shop::{self, Checkout, DAY_US, HOUR_US, Shop};
 use anyhow::{Result, ensure};
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use serde_json::{Value as Json, json};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value as Json, to_value};
 use std::{collections::BTreeMap, time::Duration};
+use tollgate_api_http::{
+    arguments::Author,
+    lists::{ListChangeRequest, NewListEntry},
+};
+use tollgate_api_http_admin::{
+    casework::ReviewRequest,
+    drafts::DraftUpdate,
+    packs::{Files, PackDeployment},
+    versions::VersionReference,
+};
 use tollgate_client::{Credentials, ServerAddress, http::HttpClient};
+use tollgate_rules::{model::ReviewState, runtime::lists::EntryText};
 use tollgate_sys::clock;
 
 const CHECKOUTS: &str = "shop/checkouts";
@@ -27,6 +39,12 @@ const VERSIONS: [(&str, &[Edit]); 3] = [
     ("Lower the large amount to $250", &[HIGHER_REVIEW_SCORE]),
     ("Review from score 40 to catch account takeovers", &[]),
 ];
+
+/// The response to a checkout, whose fields the pack defines.
+#[derive(Deserialize)]
+struct Decision {
+    action: String,
+}
 
 enum Step {
     Checkout(Checkout),
@@ -53,17 +71,27 @@ impl<'a> Replay<'a> {
         let start_us = end_us - days * DAY_US;
         for ((note, edits), elapsed_percent) in VERSIONS.into_iter().zip([0, 30, 80]) {
             let files = replay.files(edits);
-            let body = json!({ "files": files, "author": ANALYSTS[0], "note": note, "skip_tests": !edits.is_empty() });
+            let body = to_value(PackDeployment {
+                files,
+                author: Some(analyst(0)),
+                note: Some(note.to_string()),
+                skip_tests: !edits.is_empty(),
+                ..Default::default()
+            })?;
             replay.schedule(start_us + days * DAY_US / 100 * elapsed_percent, Step::Post("packs/shop", body));
         }
         for (list, customers, reason) in [
             ("lists/blocked_accounts", &shop::BLOCKED[..], "Repeated chargebacks"),
             ("lists/trusted_accounts", &shop::TRUSTED[..], "Verified business customer"),
         ] {
-            let entry =
-                |&it| json!({ "entry": shop::account_id(it), "reason": reason, "author": ANALYSTS[1] });
-            let entries: Vec<_> = customers.iter().map(entry).collect();
-            replay.schedule(start_us, Step::Post(list, json!({ "put": entries })));
+            let entry = |&customer| NewListEntry {
+                entry: EntryText(shop::account_id(customer)),
+                until: None,
+                reason: Some(reason.to_string()),
+                author: Some(analyst(1).0),
+            };
+            let change = ListChangeRequest { put: customers.iter().map(entry).collect(), remove: Vec::new() };
+            replay.schedule(start_us, Step::Post(list, to_value(change)?));
         }
         for (at_us, checkout) in Shop::new(0).history(days, end_us) {
             replay.schedule(at_us, Step::Checkout(checkout));
@@ -85,33 +113,44 @@ impl<'a> Replay<'a> {
                 Step::Post(path, body) => drop(request(&self.client, "POST", path, &body)?),
             }
         }
-        let (mut files, base) = (self.files(&[LOWER_AMOUNT]), VERSIONS.len().to_string());
-        if let Some(files) = files.as_object_mut() {
-            // The server stores tests separately, so they would count as a change.
-            files.retain(|name, _| !name.ends_with(".test.toml"));
-        }
-        let draft = json!({ "files": files, "base": base, "author": ANALYSTS[2] });
+
+        let mut files = self.files(&[LOWER_AMOUNT]);
+        // The server stores tests separately, so they would count as a change.
+        files.retain(|name, _| !name.ends_with(".test.toml"));
+
+        let base = VersionReference::Number(VERSIONS.len() as u32);
+        let draft = DraftUpdate { files, base, revision: None, author: Some(analyst(2)) };
         request(&self.client, "PUT", "packs/shop/drafts/default", &draft).map(drop)
     }
 
     /// Sends a checkout, and schedules the verdict or label that follows from its decision.
     fn submit(&mut self, at_us: i64, checkout: &Checkout) -> Result<()> {
-        let decision = request(&self.client, "POST", CHECKOUTS, &json!(checkout))?;
+        let decision: Decision =
+            serde_json::from_slice(&request(&self.client, "POST", CHECKOUTS, checkout)?)?;
         let id = &checkout.checkout_id;
-        let label = |it| Step::Post("packs/shop/policies/checkout/labels", json!({ "labels": [[id, it]] }));
-        let (delay_us, step) = match decision["action"].as_str() {
-            Some("REVIEW") if at_us < self.end_us - BACKLOG_US => {
+        let label = |label| {
+            let body = to_value(label_request([id.clone()], label))?;
+            anyhow::Ok(Step::Post("packs/shop/policies/checkout/labels", body))
+        };
+
+        let (delay_us, step) = match decision.action.as_str() {
+            "REVIEW" if at_us < self.end_us - BACKLOG_US => {
                 let (verdict, note) = match checkout.is_fraud {
                     true => ("fraud", "The customer does not recognize this order"),
                     false => ("genuine", "Customer confirmed it"),
                 };
-                let reviewer = ANALYSTS[self.random.random_range(0..ANALYSTS.len())];
-                let body = json!({ "id": id, "state": "closed", "reviewer": reviewer, "verdict": verdict, "note": note });
+                let body = to_value(ReviewRequest {
+                    id: Some(id.clone()),
+                    state: ReviewState::Closed,
+                    reviewer: Some(analyst(self.random.random_range(0..ANALYSTS.len()))),
+                    verdict: Some(verdict.to_string()),
+                    note: Some(note.to_string()),
+                })?;
                 (HOUR_US..8 * HOUR_US, Step::Post("packs/shop/policies/checkout/reviews", body))
             }
-            Some("ALLOW") if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")),
+            "ALLOW" if checkout.is_fraud => (DAY_US..6 * DAY_US, label("chargeback")?),
             // Card issuers report stolen cards.
-            Some("DECLINE") if checkout.is_fraud => (HOUR_US / 6..HOUR_US, label("fraud")),
+            "DECLINE" if checkout.is_fraud => (HOUR_US / 6..HOUR_US, label("fraud")?),
             _ => return Ok(()),
         };
         let due_us = at_us + self.random.random_range(delay_us);
@@ -127,10 +166,10 @@ impl<'a> Replay<'a> {
         self.steps.insert(at_us, step);
     }
 
-    fn files(&self, edits: &[Edit]) -> Json {
+    fn files(&self, edits: &[Edit]) -> Files {
         let edit =
             |text: &str| edits.iter().fold(text.to_string(), |text, (old, new)| text.replace(old, new));
-        self.pack.iter().map(|(name, text)| (*name, edit(text))).collect()
+        self.pack.iter().map(|(name, text)| (name.to_string(), edit(text))).collect()
     }
 }
 
@@ -139,7 +178,7 @@ pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
     let (client, mut shop) = (HttpClient::new(http, &Credentials::from_env()?)?, Shop::new(clock::entropy()));
     loop {
         // The user may have changed the pack's input fields, which must not stop the demo.
-        if let Err(error) = request(&client, "POST", CHECKOUTS, &json!(shop.ordinary())) {
+        if let Err(error) = request(&client, "POST", CHECKOUTS, &shop.ordinary()) {
             tracing::warn!("{error:#}");
         }
         let interval = Duration::from_micros(shop.interval_us(clock::wall_us()).unsigned_abs());
@@ -149,9 +188,13 @@ pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
     }
 }
 
-fn request(client: &HttpClient, method: &str, path: &str, body: &Json) -> Result<Json> {
+fn analyst(index: usize) -> Author {
+    Author(ANALYSTS[index].to_string())
+}
+
+fn request(client: &HttpClient, method: &str, path: &str, body: &impl Serialize) -> Result<Vec<u8>> {
     let path = format!("/api/v1/{path}");
-    let response = client.request(method, &path, body.to_string().as_bytes())?;
+    let response = client.request(method, &path, &serde_json::to_vec(body)?)?;
     ensure!(response.status / 100 == 2, "{method} {path} failed: {}", response.error_message());
-    Ok(serde_json::from_slice(&response.body)?)
+    Ok(response.body)
 }

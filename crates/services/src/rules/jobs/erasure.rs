@@ -18,25 +18,25 @@ use utoipa::ToSchema;
 const SEARCHES_MAX: usize = 5;
 
 /// The entity to erase and the scope of the erasure.
-#[derive(Deserialize, ToSchema)]
+#[derive(Serialize, Deserialize, ToSchema)]
 #[schema(as = ErasureRequest)]
 #[serde(deny_unknown_fields)]
 pub struct Erasure {
     /// The entity name, such as `user`.
-    entity: String,
+    pub entity: String,
     /// The entity key.
-    key: String,
+    pub key: String,
     /// Whether to trim streams up to the entity's last row. This also removes other entities' earlier rows.
     #[serde(default)]
-    trim_streams: bool,
+    pub trim_streams: bool,
     /// Whether to skip replacing the log and snapshots, so that a later erasure can do it once for several
     /// entities.
     #[serde(default)]
-    keep_files: bool,
+    pub keep_files: bool,
 }
 
 /// The data that an erasure deleted, and the data that remains.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Debug, Serialize, Deserialize, ToSchema)]
 pub struct ErasureResult {
     /// The number of deleted rows per table.
     pub deleted: BTreeMap<String, u64>,
