@@ -2,7 +2,7 @@
 
 use crate::ClientError;
 use std::{fmt, net::SocketAddr, str::FromStr};
-use tollgate_sys::http_client::Url;
+use tollgate_sys::http_client::{Url, UrlError};
 
 /// Default port of the VoltDB protocol.
 pub const VOLT_PORT: u16 = 21212;
@@ -25,34 +25,37 @@ pub struct ServerAddress {
 #[error("invalid address {0:?}: expected host or host:port")]
 pub struct AddressError(String);
 
+/// An invalid node URL. The message continues a sentence and omits the URL, which may contain a password.
+#[derive(Debug, thiserror::Error)]
+pub enum NodeUrlError {
+    #[error("must not contain a user name or password; set TOLLGATE_USER and TOLLGATE_PASSWORD")]
+    Credentials,
+    #[error("is not a valid URL; expected http://HOST:PORT")]
+    Address,
+    #[error("must not have a query string")]
+    Query,
+    #[error(transparent)]
+    Url(#[from] UrlError),
+}
+
 impl ServerAddress {
     fn new(host: &str, port: Option<u16>) -> ServerAddress {
         ServerAddress { host: host.to_string(), port, tls: None, path_prefix: String::new() }
     }
 
     /// Parses the URL of a node's HTTP port. Without a scheme, the port defaults to 8080.
-    ///
-    /// # Errors
-    ///
-    /// Returns the rest of a sentence about the URL. It omits the text, which may contain a password.
-    pub fn from_url(text: &str) -> Result<ServerAddress, String> {
+    pub fn from_url(text: &str) -> Result<ServerAddress, NodeUrlError> {
         if text.contains('@') {
-            return Err(
-                "must not contain a user name or password; set TOLLGATE_USER and TOLLGATE_PASSWORD".into()
-            );
+            return Err(NodeUrlError::Credentials);
         }
         let Some((scheme, rest)) = text.split_once("://") else {
-            let address = text
-                .trim_end_matches('/')
-                .parse::<ServerAddress>()
-                .map_err(|_| "is not a valid URL; expected http://HOST:PORT")?;
+            let address =
+                text.trim_end_matches('/').parse::<ServerAddress>().map_err(|_| NodeUrlError::Address)?;
             return Ok(address.with_default_port(HTTP_PORT));
         };
-        let url = format!("{}://{rest}", scheme.to_lowercase())
-            .parse::<Url>()
-            .map_err(|error| error.to_string())?;
+        let url = format!("{}://{rest}", scheme.to_lowercase()).parse::<Url>()?;
         if !url.query.is_empty() {
-            return Err("must not have a query string".into());
+            return Err(NodeUrlError::Query);
         }
         Ok(ServerAddress {
             tls: Some(url.is_https),
@@ -171,7 +174,7 @@ mod tests {
         for invalid in
             ["", "tcp://gate:1", "http://", "http://gate:70000", "http://gate?secret", "a:secret@gate"]
         {
-            assert!(!ServerAddress::from_url(invalid).unwrap_err().contains("secret"));
+            assert!(!ServerAddress::from_url(invalid).unwrap_err().to_string().contains("secret"));
         }
     }
 

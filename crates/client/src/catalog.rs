@@ -2,7 +2,7 @@
 //! declared types.
 
 use crate::{Connection, ResultTable};
-use anyhow::{Context as _, Result, bail, ensure};
+use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use tollgate_schema::{
     suggest::did_you_mean,
     types::Type,
@@ -42,15 +42,15 @@ pub struct DeclaredProcedure {
 
 impl DeclaredField {
     /// Parses `text` as a value of the declared type. The error message starts with the field name.
-    pub fn parse(&self, text: &str) -> Result<Value, String> {
+    pub fn parse(&self, text: &str) -> Result<Value> {
         if self.has_postgres_input {
             return Ok(text.into());
         }
         let value = convert(&Value::Varchar(text.to_string()), self.declared_type);
         value.map_err(|error| match error {
             // The other errors already include the value.
-            ConvertError::TooLong { .. } => format!("{}: {error}: '{}'", self.name, abbreviate(text)),
-            _ => format!("{}: {error}", self.name),
+            ConvertError::TooLong { .. } => anyhow!("{}: {error}: '{}'", self.name, abbreviate(text)),
+            _ => anyhow!("{}: {error}", self.name),
         })
     }
 }
@@ -267,12 +267,12 @@ mod tests {
         };
         let text = column("NAME", Type::Varchar { max: 9, in_bytes: true });
         assert_eq!(
-            text.parse("Massachusetts").unwrap_err(),
+            text.parse("Massachusetts").unwrap_err().to_string(),
             "NAME: a value of 13 bytes is too long for VARCHAR(9 BYTES): 'Massachusetts'"
         );
         let column = column("FARE", Type::SmallInt);
-        assert_eq!(column.parse("250"), Ok(Value::SmallInt(250)));
-        assert!(column.parse("40000").unwrap_err().starts_with("FARE: "));
-        assert!(column.parse("much").unwrap_err().starts_with("FARE: "));
+        assert_eq!(column.parse("250").unwrap(), Value::SmallInt(250));
+        assert!(column.parse("40000").unwrap_err().to_string().starts_with("FARE: "));
+        assert!(column.parse("much").unwrap_err().to_string().starts_with("FARE: "));
     }
 }

@@ -246,7 +246,8 @@ pub(super) fn create_cards(drive: &DriverContext, count: i32) -> Result<()> {
     let style = ProgressStyle::with_template("creating cards {bar:40} {pos}/{len} {per_sec} {eta}");
     let bar = ProgressBar::new(u64::from(count.unsigned_abs()));
     bar.set_style(style.expect("the progress template should be valid"));
-    let created = drive::cards::create(drive, count, |sent| bar.set_position(u64::from(sent.unsigned_abs())));
+    let created =
+        drive::cards::create(drive, count, &mut |sent| bar.set_position(u64::from(sent.unsigned_abs())));
     bar.finish_and_clear();
     let text = if created? { "cards created" } else { "cards already exist" };
     eprintln!("{} {text}", grouped(u64::from(count.unsigned_abs())));

@@ -1,7 +1,7 @@
 //! Maps the fields of an input file to table columns and converts their values.
 
 use crate::cli::csv_reader;
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use csv::StringRecord;
 use tollgate_client::catalog::{DeclaredField, DeclaredTable};
 use tollgate_schema::{
@@ -104,9 +104,9 @@ impl ColumnMap {
     }
 
     /// Parses a record into values in table order.
-    pub(super) fn values(&self, record: &StringRecord) -> Result<Vec<Value>, String> {
+    pub(super) fn values(&self, record: &StringRecord) -> Result<Vec<Value>> {
         if record.len() != self.fields {
-            return Err(format!("{} fields, {} expected", record.len(), self.fields));
+            bail!("{} fields, {} expected", record.len(), self.fields);
         }
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
@@ -119,11 +119,11 @@ impl ColumnMap {
     }
 
     /// Converts a typed row into values in table order. Unlike in CSV, an empty string is not NULL.
-    pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>, String> {
+    pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>> {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => convert(&row[*field], declared.declared_type)
-                .map_err(|error| format!("{}: {error}", declared.name)),
+                .map_err(|error| anyhow!("{}: {error}", declared.name)),
         };
         self.columns.iter().map(value).collect()
     }
@@ -238,10 +238,10 @@ mod tests {
         for (fields, reason) in
             [(&["Alewife"][..], "1 fields, 2 expected"), (&["Alewife", "1", "2"], "3 fields, 2 expected")]
         {
-            assert_eq!(map.values(&record(fields)).unwrap_err(), reason);
+            assert_eq!(map.values(&record(fields)).unwrap_err().to_string(), reason);
         }
         for (fields, prefix) in [(["Alewife", "x"], "STATION_ID: "), (["Massachusetts", "1"], "NAME: ")] {
-            let reason = map.values(&record(&fields)).unwrap_err();
+            let reason = map.values(&record(&fields)).unwrap_err().to_string();
             assert!(reason.starts_with(prefix), "{reason}");
         }
     }

@@ -16,7 +16,7 @@ use super::{
     output::{counted, grouped, print_line, sanitized},
     source::Source,
 };
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, FromArgMatches, ValueEnum};
 use columns::{ColumnMap, Header, SEPARATORS, detect_separator};
 use csv::StringRecord;
@@ -92,7 +92,7 @@ struct InputRow {
     /// The original fields, for the rejects file.
     record: StringRecord,
     /// The values in table order, or the conversion error.
-    values: Result<Vec<Value>, String>,
+    values: Result<Vec<Value>>,
 }
 
 /// An iterator over the input rows. An error item aborts the load.
@@ -124,8 +124,8 @@ impl Load {
     pub(super) fn from_shell_args(words: &[&str], server: &VoltPort) -> Result<Load> {
         let command = Load::augment_args(clap::Command::new("\\import").no_binary_name(true));
         let matches = command.try_get_matches_from(words);
-        let matches = matches
-            .map_err(|error| anyhow::anyhow!("{}", error.to_string().trim_start_matches("error: ")))?;
+        let matches =
+            matches.map_err(|error| anyhow!("{}", error.to_string().trim_start_matches("error: ")))?;
         let load = Load::from_arg_matches(&matches)?;
         ensure!(
             !load.server.has_options(),
@@ -211,7 +211,7 @@ impl Load {
                 }
             };
             let malformed =
-                record.malformed.map(|(field, reason)| format!("{}: {reason}", map.name_of(field)));
+                record.malformed.map(|(field, reason)| anyhow!("{}: {reason}", map.name_of(field)));
             let values = malformed.map_or_else(|| map.values(&record.fields), Err);
             return Ok(Some(InputRow { line: self.skip + record.line, record: record.fields, values }));
         }
@@ -248,14 +248,14 @@ impl Load {
                         }
                     })?;
                 }
-                Err(reason) => outcome.lock().rejects.add(line, &reason, &record),
+                Err(error) => outcome.lock().rejects.add(line, &error.to_string(), &record),
             }
             rows += 1;
             if rows.is_multiple_of(CHECK_INTERVAL_ROWS) {
                 let outcome = outcome.lock();
                 progress.show(outcome.loaded, outcome.rejects.count);
                 if let Some(reason) = self.stop_reason(&outcome) {
-                    break Err(anyhow::anyhow!("{reason}; stopped after line {line}"));
+                    break Err(anyhow!("{reason}; stopped after line {line}"));
                 }
             }
         };
@@ -281,7 +281,7 @@ impl Load {
             ReadError::OpenQuote { line, field, problem } => {
                 let column = map.map_or_else(String::new, |map| format!(", {}", map.name_of(field)));
                 let line = self.skip + line;
-                anyhow::anyhow!(
+                anyhow!(
                     "line {line}{column}: quoted field {problem}; line {line} and later lines were not loaded"
                 )
             }
@@ -394,19 +394,18 @@ impl ValueEnum for Header {
 
 /// Parses a CSV file into rows, or returns the first error. This is an entry point for the fuzzers.
 #[doc(hidden)]
-pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Value>>, String> {
+pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Value>>> {
     let table = DeclaredTable { name: "T".to_string(), columns: columns.to_vec() };
-    let (first_line, rest) = read_first_line(file).map_err(|error| error.to_string())?;
+    let (first_line, rest) = read_first_line(file)?;
     let separator = detect_separator(&first_line, columns);
     let mut records = Records::new(io::Cursor::new(first_line).chain(rest), separator);
     let mut map = None;
     let mut rows = Vec::new();
-    while let Some(record) = records.next_record().map_err(|error| error.to_string())? {
+    while let Some(record) = records.next_record()? {
         let map = match &map {
             Some(map) => map,
             None => {
-                let found = ColumnMap::new(&table, &record.fields, Header::Auto, 0);
-                let (found, is_header) = found.map_err(|error| error.to_string())?;
+                let (found, is_header) = ColumnMap::new(&table, &record.fields, Header::Auto, 0)?;
                 let found = map.insert(found);
                 if is_header {
                     continue;
@@ -415,7 +414,7 @@ pub fn rows_of_csv(columns: &[DeclaredField], file: &[u8]) -> Result<Vec<Vec<Val
             }
         };
         match record.malformed {
-            Some((_, reason)) => return Err(reason),
+            Some((_, reason)) => bail!(reason),
             None => rows.push(map.values(&record.fields)?),
         }
     }

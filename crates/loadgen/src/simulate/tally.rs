@@ -1,5 +1,6 @@
 //! Counters for call outcomes and latencies.
 
+use anyhow::{Context, Result, anyhow, bail};
 use std::collections::BTreeMap;
 use tollgate_client::{
     Reply,
@@ -42,9 +43,9 @@ impl Outcome {
     }
 
     /// Parses a response, or returns the reason why it contains no decision.
-    pub fn from_response(response: &Response<'_>) -> Result<Outcome, String> {
+    pub fn from_response(response: &Response<'_>) -> Result<Outcome> {
         if response.status != Status::Success {
-            return Err(reason_of(response));
+            bail!(reason_of(response));
         }
         let read = || {
             let table = response.tables.iter().next()?.ok()?;
@@ -55,7 +56,7 @@ impl Outcome {
                 _ => None,
             }
         };
-        read().ok_or_else(|| "the response is not a valid decision".to_string())
+        read().context("the response is not a valid decision")
     }
 
     fn from_message(accepted: i64, message: &str) -> Option<Outcome> {
@@ -150,15 +151,15 @@ impl TapTally {
         self.interval.record(reply.latency);
         let outcome = match &reply.response {
             Some(response) => Outcome::from_response(response),
-            None => Err(LOST.to_string()),
+            None => Err(anyhow!(LOST)),
         };
         match outcome {
             Ok(outcome) => {
                 self.outcomes[outcome as usize] += 1;
                 Some(outcome)
             }
-            Err(reason) => {
-                self.failures.add(&reason);
+            Err(error) => {
+                self.failures.add(&error.to_string());
                 None
             }
         }

@@ -12,7 +12,7 @@ mod url;
 mod tests;
 
 pub use builder::{blocking_client, default_tls, service_builder};
-pub use url::Url;
+pub use url::{Url, UrlError};
 
 use crate::tls::{self, TlsError};
 use bytes::Bytes;

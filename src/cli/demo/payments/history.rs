@@ -45,7 +45,7 @@ fn replay(config: Config, registry: Arc<Registry>, days: i64, stop: &StopSignal)
     let clock = Backdate::to(start_us);
     let node = Node::start(config, registry)?;
     let result = Replay::new(&node.http_address.into(), SHOP, days, end_us).and_then(|replay| {
-        replay.run(|at_us| {
+        replay.run(&mut |at_us| {
             ensure!(!stop.is_stopped(), "interrupted");
             clock.advance_to(at_us);
             bar.set_position(((at_us - start_us) / MICROS_PER_DAY).unsigned_abs());

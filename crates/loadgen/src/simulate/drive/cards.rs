@@ -16,7 +16,7 @@ use tollgate_sys::clock;
 
 /// Creates cards 1 to `count`, reporting the number sent to `progress`. Returns `false` if they already
 /// exist.
-pub fn create(drive: &DriverContext, count: i32, mut progress: impl FnMut(i32)) -> Result<bool> {
+pub fn create(drive: &DriverContext, count: i32, progress: &mut dyn FnMut(i32)) -> Result<bool> {
     let mut connection = Connection::open(&drive.server)?;
     if card_exists(&mut connection, count)? {
         return Ok(false);
@@ -173,10 +173,10 @@ mod tests {
         let server = server(&cards, 4);
         let drive = DriverContext { server, stop: Arc::new(StopSignal::default()), end: None, window: 16 };
         let mut reported = Vec::new();
-        assert!(create(&drive, 2_500, |sent| reported.push(sent)).unwrap());
+        assert!(create(&drive, 2_500, &mut |sent| reported.push(sent)).unwrap());
         assert_eq!(*cards.lock(), (1..=2_500).collect());
         assert_eq!(reported, [1_000, 2_000, 2_500]);
-        assert!(!create(&drive, 2_500, |_| panic!("nothing to do")).unwrap());
+        assert!(!create(&drive, 2_500, &mut |_| panic!("nothing to do")).unwrap());
     }
 
     #[test]
@@ -186,7 +186,7 @@ mod tests {
         let stop = Arc::new(StopSignal::default());
         stop.stop();
         let drive = DriverContext { server, stop, end: None, window: 16 };
-        assert!(create(&drive, 2_500, |_| ()).is_err());
+        assert!(create(&drive, 2_500, &mut |_| ()).is_err());
         assert!(!cards.lock().contains(&2_500));
     }
 }

@@ -105,7 +105,7 @@ impl<'a> Replay<'a> {
     /// # Errors
     ///
     /// Stops at the first error of a request or of `advance`.
-    pub fn run(mut self, mut advance: impl FnMut(i64) -> Result<()>) -> Result<()> {
+    pub fn run(mut self, advance: &mut dyn FnMut(i64) -> Result<()>) -> Result<()> {
         while let Some((at_us, step)) = self.steps.pop_first().filter(|(at_us, _)| *at_us < self.end_us) {
             advance(at_us)?;
             match step {
