@@ -164,7 +164,7 @@ pub fn run_interruptibly(
 
 fn policy_of(registry: &Registry, pack: &PackDef, file: &str) -> Option<Arc<Policy>> {
     let text = pack.text(file)?;
-    let name = toml::from_str::<toml::Table>(text).ok()?.get("policy")?.as_str()?.to_string();
+    let name = text.parse::<toml::Table>().ok()?.get("policy")?.as_str()?.to_string();
     let policies = registry.named().filter_map(|registered| registered.policy.clone());
     policies.into_iter().find(|policy| policy.id.name == name && policy.id.pack == pack.name)
 }

@@ -209,7 +209,12 @@ pub(crate) fn topics_of(pack: &PackDef) -> Vec<(String, String)> {
 /// compilation reports them.
 pub(crate) fn definitions_of(pack: &PackDef) -> impl Iterator<Item = (&str, &str, PolicyDefinition)> {
     let files = pack.files.iter().filter(|(name, _)| is_policy(name));
-    files.filter_map(|(file, text)| Some((file.as_str(), text.as_str(), toml::from_str(text).ok()?)))
+    files.filter_map(|(file, text)| Some((file.as_str(), text.as_str(), parse_definition(text)?)))
+}
+
+/// Parses a policy. As part of a closure, the deserializer would be compiled in each crate that iterates.
+fn parse_definition(text: &str) -> Option<PolicyDefinition> {
+    toml::from_str(text).ok()
 }
 
 /// Returns the lists that the packs of a catalog declare.

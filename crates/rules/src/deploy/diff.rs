@@ -1,8 +1,8 @@
 //! Compares two versions of a pack by rule and key, ignoring formatting and comments.
 
-use crate::{TEST_SUFFIX, compile::definition::Members, is_attachment, model_files, model_store};
+use crate::{TEST_SUFFIX, is_attachment, model_files, model_store};
 use rustc_hash::FxHashSet;
-use serde::{Deserialize, Serialize, de::IgnoredAny};
+use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
     hash::Hash,
@@ -29,7 +29,7 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
     let mut found = Vec::new();
     for file in names.into_iter().filter(|name| !name.ends_with(TEST_SUFFIX) && !is_attachment(name)) {
         let texts = [before, after].map(|pack| pack.text(file).unwrap_or_default());
-        let [mut before, mut after] = match texts.map(toml::from_str::<toml::Table>) {
+        let [mut before, mut after] = match texts.map(str::parse::<toml::Table>) {
             [Ok(before), Ok(after)] if file.ends_with(".toml") => [before, after].map(|table| {
                 let mut keys = BTreeMap::new();
                 table.iter().for_each(|(key, value)| flatten(key, value, &mut keys));
@@ -126,23 +126,16 @@ fn flatten(key: &str, value: &toml::Value, keys: &mut BTreeMap<String, String>) 
 /// Returns the changes in key order that matter. Order determines the procedure's parameters and the first
 /// entity.
 fn order_changes(file: &str, texts: [&str; 2]) -> Vec<Difference> {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Endpoint {
-        #[serde(alias = "record")]
-        body: Members<IgnoredAny>,
-    }
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Orders {
-        entities: Members<IgnoredAny>,
-        http: Endpoint,
-        kafka: Endpoint,
-    }
     let [before, after] = texts.map(|text| {
-        let Orders { entities, http, kafka } = toml::from_str(text).unwrap_or_default();
-        [entities, http.body, kafka.body]
-            .map(|members| Vec::from_iter(members.0.into_iter().map(|(name, _)| name)))
+        let policy: toml::Table = text.parse().unwrap_or_default();
+        let fields = |section: &str| {
+            let endpoint = policy.get(section)?;
+            endpoint.get("body").or(endpoint.get("record"))
+        };
+        [policy.get("entities"), fields("http"), fields("kafka")].map(|value| match value {
+            Some(toml::Value::Table(table)) => table.keys().cloned().collect(),
+            _ => Vec::new(),
+        })
     });
     let orders = ["entities", "http.body", "kafka.record"].into_iter().zip(before.iter().zip(&after));
     let difference = |(key, (before, after)): (&str, (&Vec<String>, &Vec<String>))| Difference {
