@@ -141,7 +141,7 @@ fn net_core_reserves_core_for_network_thread() {
 }
 
 #[test]
-fn removed_configuration_key_logs_warning() {
-    let server = Server::with(&Settings { keys: "idle_poll = true", ..Settings::default() });
-    server.wait_for_log("`idle_poll` was removed and is ignored");
+fn ignored_configuration_key_logs_warning() {
+    let server = Server::with(&Settings { keys: "memory.ahead_bytes = 0", ..Settings::default() });
+    server.wait_for_log("`memory.ahead_bytes` is ignored");
 }

@@ -1,6 +1,6 @@
 //! The `[kafka]` section, which configures the Kafka port and its topics.
 
-use crate::{TlsConfig, units};
+use crate::units;
 use serde::{Deserialize, Deserializer, de};
 use std::collections::BTreeMap;
 
@@ -23,8 +23,6 @@ pub struct KafkaConfig {
     pub sasl: Vec<Mechanism>,
     /// Whether to allow PLAIN, which sends passwords in cleartext, without TLS.
     pub plain_without_tls: bool,
-    /// Obsolete section, replaced by `[tls]`. Accepted only if it sets no certificate.
-    pub tls: TlsConfig,
     /// Topics in addition to those declared in the schema.
     pub topics: Vec<TopicConfig>,
 }
@@ -56,7 +54,6 @@ impl Default for KafkaConfig {
             offsets_retention_minutes: 7 * 24 * 60,
             sasl: Vec::new(),
             plain_without_tls: false,
-            tls: TlsConfig::default(),
             topics: Vec::new(),
         }
     }
@@ -145,11 +142,6 @@ impl TopicConfig {
 /// Validates `[kafka]`, given whether client connections are encrypted.
 pub(crate) fn check(kafka: &KafkaConfig, is_encrypted: bool) -> anyhow::Result<()> {
     anyhow::ensure!(
-        !kafka.tls.is_enabled(),
-        "[kafka.tls] is now [tls] and applies to all ports; rename the section and enable TLS in all \
-         clients (see docs/operations/upgrade.md)"
-    );
-    anyhow::ensure!(
         (1..=1000).contains(&kafka.topic_partitions),
         "kafka.topic_partitions must be from 1 to 1000"
     );
@@ -187,8 +179,6 @@ mod tests {
         assert_eq!(offered(""), [ScramSha256, ScramSha512]);
         assert_eq!(offered("[tls]\ncertificate = 'c'\nkey = 'k'"), [Plain, ScramSha256, ScramSha512]);
         assert_eq!(offered("[kafka]\nsasl = ['PLAIN']\nplain_without_tls = true"), [Plain]);
-        // Earlier versions of `tollgate init` wrote an empty `[kafka.tls]` section.
-        assert_eq!(offered("[kafka]\nsasl = []\n[kafka.tls]\ncertificate = ''"), offered(""));
     }
 
     #[test]
@@ -197,7 +187,6 @@ mod tests {
             ("[kafka]\nsasl = ['PLAIN']", "plain_without_tls"),
             ("[kafka]\nsasl = ['SCRAM-SHA-1']", "unknown mechanism \"SCRAM-SHA-1\""),
             ("[kafka]\nsasl = ['SCRAM-SHA-256', 'SCRAM-SHA-256']", "SCRAM-SHA-256 is listed twice"),
-            ("[kafka.tls]\ncertificate = 'c'\nkey = 'k'", "[kafka.tls] is now [tls]"),
             ("[[kafka.topics]]\nname = 't'\nprocedure = 'P'\nstream = 'S'", "\"t\" cannot set both"),
             ("[[kafka.topics]]\nname = 't'\npartitions = 0", "partitions of \"t\""),
             ("[kafka]\noffsets_retention_minutes = 0", "at least 1"),

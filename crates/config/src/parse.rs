@@ -8,23 +8,16 @@ use toml::{
     de::{DeTable, DeValue, ValueDeserializer},
 };
 
-/// Keys that earlier versions accepted, each with advice. They are ignored with a warning.
-const REMOVED_KEYS: [(&str, &str); 3] = [
-    ("idle_poll", "see \"Host tuning\" in docs/operations/server.md"),
-    ("log.cached", "the log always uses the page cache"),
-    ("memory.ahead_bytes", "use `memory.ready_bytes` to prefault memory at startup"),
-];
-
 /// Deserializes `text` with the overrides of `environment`. Errors in `text` start with `prefix`.
 pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Result<Config, String> {
     let mut root = DeTable::parse(text).map_err(|error| {
         format!("{prefix}line {}: {}", line_of(text, &error), describe_syntax_error(text, &error))
     })?;
     let mut warnings = environment.warnings.clone();
-    for (key, advice) in REMOVED_KEYS {
-        if remove(root.get_mut(), key).is_some() {
-            warnings.push(format!("configuration key `{key}` was removed and is ignored; {advice}"));
-        }
+    if let Some(DeValue::Table(memory)) = root.get_mut().get_mut("memory").map(Spanned::get_mut)
+        && memory.remove("ahead_bytes").is_some()
+    {
+        warnings.push("`memory.ahead_bytes` is ignored; use `memory.ready_bytes` to prefault memory".into());
     }
     let mut root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
     // Each variable gets one position beyond the end of the text.
@@ -43,15 +36,6 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
             }
         })?;
     Ok(Config { warnings, overrides, ..config })
-}
-
-/// Removes and returns the value at a dotted path.
-fn remove<'a>(table: &mut DeTable<'a>, path: &str) -> Option<DeValue<'a>> {
-    let Some((section, rest)) = path.split_once('.') else { return Some(table.remove(path)?.into_inner()) };
-    match table.get_mut(section)?.get_mut() {
-        DeValue::Table(inner) => remove(inner, rest),
-        _ => None,
-    }
 }
 
 fn line_of(text: &str, error: &toml::de::Error) -> usize {
@@ -129,14 +113,14 @@ mod tests {
     }
 
     #[test]
-    fn removed_keys_are_ignored_with_a_warning() {
-        let text = "idle_poll = true\nlog.cached = false\n[memory]\nahead_bytes = '8MiB'\nready_bytes = 7";
+    fn ahead_bytes_is_ignored_with_a_warning() {
+        let text = "[memory]\nahead_bytes = '8MiB'\nready_bytes = 7";
         let config = Config::parse(text).unwrap();
         let keys: Vec<_> = config.warnings.iter().filter_map(|warning| warning.split('`').nth(1)).collect();
-        assert_eq!(keys, ["idle_poll", "log.cached", "memory.ahead_bytes"]);
+        assert_eq!(keys, ["memory.ahead_bytes"]);
         assert_eq!(config.memory.ready_bytes, 7);
         assert!(Config::parse(super::SAMPLE).unwrap().warnings.is_empty());
-        assert!(error("idle_poll = true\ncached = true").starts_with("line 2: unknown field `cached`"));
+        assert!(error("idle_poll = true").starts_with("line 1: unknown field `idle_poll`"));
     }
 
     #[test]

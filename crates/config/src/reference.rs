@@ -99,8 +99,7 @@ fn accepted_keys(documented: &BTreeSet<String>) -> BTreeSet<String> {
     let keys = shape::keys(&[], 0).into_iter().map(|path| {
         documented.get(&dotted(&path[..path.len() - 1])).cloned().unwrap_or_else(|| dotted(&path))
     });
-    // This section is obsolete and is only parsed to report a helpful error.
-    keys.filter(|key| !key.starts_with("kafka.tls.")).collect()
+    keys.collect()
 }
 
 #[test]

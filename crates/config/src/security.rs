@@ -220,9 +220,8 @@ impl Config {
             );
             ensure!(
                 !roles.is_empty(),
-                "users: {name:?} has no roles, which are now required on every port; add roles = \
-                 [\"application\"] for an application or roles = [\"admin\"] for an administrator (see \
-                 docs/operations/upgrade.md)"
+                "users: {name:?} has no roles; add roles = \
+                 [\"application\"] for an application or roles = [\"admin\"] for an administrator"
             );
         }
         let SecurityConfig { login_attempts, session_ms, session_idle_ms, proxy, oidc, .. } = &self.security;
