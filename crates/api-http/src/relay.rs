@@ -338,7 +338,7 @@ impl Relay {
             idle.remove(newest)
         };
         std::iter::from_fn(pop).find_map(|IdleConnection { upstream, since, sender, .. }| {
-            let is_current = upstream.leader == leader && !self.cluster.is_outdated(&upstream);
+            let is_current = upstream.leader == leader && !self.cluster.is_superseded(&upstream);
             (is_current && since.elapsed() < IDLE_MAX && sender.is_ready()).then_some((upstream, sender))
         })
     }

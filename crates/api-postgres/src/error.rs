@@ -55,7 +55,6 @@ pub struct Error {
     /// One-based character position in the client's query string.
     pub(crate) position: Option<usize>,
     /// Further fields of the message, such as the hint, each with its type byte.
-    #[serde(default)]
     pub(crate) fields: Vec<(u8, String)>,
     /// Whether the connection is closed after this error.
     pub(crate) is_fatal: bool,

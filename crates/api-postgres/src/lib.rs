@@ -68,10 +68,9 @@ async fn connection(
     }
     let (client, startup_packet, packet) = with_login_timeout(login::open(client, context.has_tls)).await?;
     if let Some(cluster) = &context.cluster {
-        // Statements run on the leader, so cancel requests are forwarded there. Whole sessions are also
-        // forwarded until every member supports channels.
+        // Statements run on the leader, so cancel requests are forwarded there.
         let route = match startup_packet {
-            StartupPacket::Startup(_) if cluster.supports_channels() => cluster.route().await.map(|_| None),
+            StartupPacket::Startup(_) => cluster.route().await.map(|_| None),
             _ => cluster.connect_to_leader(Service::Postgres, &client.identity).await,
         };
         match route {
@@ -108,7 +107,7 @@ async fn connection(
             client.slot.record_login();
             let stop = async move { while service.changed().await.is_ok() {} };
             let session = Session::new(context, sessions, link, client.slot, caller, &startup);
-            session.run(&startup, client.is_relayed, stop).await
+            session.run(&startup, stop).await
         }
         Err(error) => {
             client.slot.refuse(Reason::Login, &error.message);

@@ -164,7 +164,7 @@ pub(crate) fn find(name: &str) -> Result<&'static Setting> {
 
 /// Time units with their lengths in milliseconds.
 const TIME_UNITS: [(&str, f64); 7] =
-    [("h", 3.6e6), ("min", 6e4), ("s", 1e3), ("ms", 1.0), ("", 1.0), ("us", 1e-3), ("d", 8.64e7)];
+    [("d", 8.64e7), ("h", 3.6e6), ("min", 6e4), ("s", 1e3), ("ms", 1.0), ("", 1.0), ("us", 1e-3)];
 
 /// Parses a number with an optional unit into whole milliseconds.
 fn parse_duration(value: &str) -> Option<f64> {
@@ -174,7 +174,7 @@ fn parse_duration(value: &str) -> Option<f64> {
     (0.0..=f64::from(i32::MAX)).contains(&ms).then_some(ms)
 }
 
-/// Formats a duration in the largest exact unit up to hours. An older leader cannot parse days.
+/// Formats a duration in the largest exact unit.
 fn format_duration(ms: f64) -> String {
     let unit = TIME_UNITS.iter().find(|(_, length)| ms > 0.0 && ms % length == 0.0);
     unit.map_or("0".to_string(), |(unit, length)| format!("{}{unit}", ms / length))

@@ -37,7 +37,7 @@ use tollgate_sys::{
 
 /// The maximum time that new calls wait for earlier ones when the route changes.
 pub(crate) const DRAIN_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
-const UPGRADE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const TERM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A call that is retained until its outcome is known.
 pub(crate) struct ForwardedCall {
@@ -148,15 +148,15 @@ impl Forwarder {
     /// Stops sending new calls when the route changes. Returns when the remaining calls can be resubmitted,
     /// or after `DRAIN_MAX`.
     async fn drain_when_replaced(&self, upstream: &Upstream, is_draining: &watch::Sender<bool>) {
-        let outdated = async {
-            while !self.cluster.is_outdated(upstream) {
-                sleep(UPGRADE_CHECK_INTERVAL).await;
+        let superseded = async {
+            while !self.cluster.is_superseded(upstream) {
+                sleep(TERM_CHECK_INTERVAL).await;
             }
         };
         tokio::select! {
             () = until_set(is_draining) => {}
             () = self.cluster.wait_until_replaced(upstream.leader) => {}
-            () = outdated => {}
+            () = superseded => {}
         }
         is_draining.send_replace(true);
         let can_resubmit = async {

@@ -1,21 +1,16 @@
 //! The encoding of SQL types and values between nodes. Unlike PostgreSQL's formats, it is lossless.
 
-use super::engine::Output;
 use bytes::BufMut;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 use tollgate_schema::{
     codec::{CodecError, Cursor, value::put_bytes},
     refinement::{DeclaredType, Refinement},
-    timestamp::MICROS_PER_DAY,
     types::Type,
-    value::Decimal,
 };
-use tollgate_services::sql::StatementResult;
-use tollgate_sql::{Column, Datum, Interval, SqlType, numeric::Rounding, postgres};
+use tollgate_sql::{Column, Datum, Interval, SqlType};
 
 const FIELD: &str = "forwarded value";
-const INVALID_NUMERIC: CodecError = CodecError::Version { field: FIELD, version: 21 };
+const INVALID_NUMERIC: CodecError = CodecError::Version { field: FIELD, version: 4 };
 const ARRAY_DEPTH_MAX: usize = 8;
 
 #[derive(Serialize, Deserialize)]
@@ -137,72 +132,13 @@ impl From<WireColumns> for Vec<Column> {
     }
 }
 
-/// Reduces a reply to the types and values that a follower before cluster version 6 can decode.
-pub(super) fn downgrade(Output { description, results, .. }: &mut Output) {
-    let mut columns: Vec<&mut Column> = description.columns.iter_mut().flatten().collect();
-    for result in results {
-        let StatementResult::Rows { rows: table, .. } = result else { continue };
-        for (datum, column) in table.rows.iter_mut().flat_map(|row| row.iter_mut().zip(&table.columns)) {
-            *datum = downgraded_value(datum, column.sql_type.element().unwrap_or(column.sql_type));
-        }
-        columns.extend(&mut table.columns);
-    }
-    for sql_type in columns.into_iter().map(|column| &mut column.sql_type).chain(&mut description.parameters)
-    {
-        *sql_type = match *sql_type {
-            SqlType::Time => SqlType::Text,
-            SqlType::Array(SqlType::Time) => SqlType::Text.array(),
-            other => other.voltdb(),
-        };
-    }
-}
-
-fn downgraded_value(datum: &Datum, element: SqlType) -> Datum {
-    match (datum, element) {
-        (Datum::Array(all), _) => Datum::Array(all.iter().map(|it| downgraded_value(it, element)).collect()),
-        (Datum::Jsonb(_), _) | (Datum::Timestamp(_), SqlType::Time) => {
-            Datum::text(postgres::output(datum, element, &postgres::UTC))
-        }
-        (Datum::Decimal(number), _) if let Some(rounded) = number.to_decimal() => rounded.into(),
-        (&Datum::Interval(Interval { months, days, micros }), _)
-            if let Some(micros) =
-                i64::from(days).checked_mul(MICROS_PER_DAY).and_then(|it| it.checked_add(micros)) =>
-        {
-            Datum::Interval(Interval { months, days: 0, micros })
-        }
-        _ => datum.clone(),
-    }
-}
-
-/// Appends the values, followed by the scales of their decimals. Earlier versions ignore the scales.
-pub(super) fn write_values(out: &mut Vec<u8>, values: &[Datum]) {
-    write_list(out, values);
-    for value in values.iter().flat_map(|value| value.elements().iter().chain([value])) {
-        if let Datum::Decimal(number) = value {
-            out.put_u16(number.scale());
-        }
-    }
-}
-
 /// Decodes the output of [`write_values`].
 pub(super) fn read_values(from: &mut Cursor<'_>) -> Result<Vec<Datum>, CodecError> {
-    let mut values = read_list(from, 0)?;
-    let scalars = values.iter_mut().flat_map(|value| match value {
-        Datum::Array(elements) => Arc::make_mut(elements),
-        scalar => std::slice::from_mut(scalar),
-    });
-    for value in scalars {
-        if let Datum::Decimal(number) = value
-            && let Ok(scale) = from.i16(FIELD)
-        {
-            *number = number.round(scale.into(), Rounding::Nearest).map_err(|_| INVALID_NUMERIC)?;
-        }
-    }
-    Ok(values)
+    read_list(from, 0)
 }
 
 /// Appends a count, and then a tag and a payload for each value.
-fn write_list(out: &mut Vec<u8>, values: &[Datum]) {
+pub(super) fn write_values(out: &mut Vec<u8>, values: &[Datum]) {
     fn tagged(out: &mut Vec<u8>, tag: u8) -> &mut Vec<u8> {
         out.push(tag);
         out
@@ -214,28 +150,22 @@ fn write_list(out: &mut Vec<u8>, values: &[Datum]) {
             Datum::Boolean(value) => tagged(out, 1).push(u8::from(*value)),
             Datum::Integer(value) => tagged(out, 2).put_i64(*value),
             Datum::Float(value) => tagged(out, 3).put_f64(*value),
-            Datum::Decimal(value) => match value.to_decimal() {
-                Some(decimal) if *value == decimal.into() => tagged(out, 4).put_i128(decimal.0),
-                _ => put_bytes(tagged(out, 21), value.to_string().as_bytes()),
-            },
+            Datum::Decimal(value) => put_bytes(tagged(out, 4), value.to_string().as_bytes()),
             Datum::Timestamp(value) => tagged(out, 5).put_i64(*value),
             Datum::Interval(value) => {
-                // Tag 6 is the encoding of earlier versions, which have no days.
-                tagged(out, if value.days == 0 { 6 } else { 16 }).put_i32(value.months);
+                tagged(out, 6).put_i32(value.months);
                 out.put_i64(value.micros);
-                if value.days != 0 {
-                    out.put_i32(value.days);
-                }
+                out.put_i32(value.days);
             }
             Datum::Text(value) => put_bytes(tagged(out, 7), value.as_bytes()),
             Datum::Binary(value) => put_bytes(tagged(out, 8), value),
-            Datum::Array(values) => write_list(tagged(out, 9), values),
-            Datum::Jsonb(value) => put_bytes(tagged(out, 20), value.as_bytes()),
+            Datum::Array(values) => write_values(tagged(out, 9), values),
+            Datum::Jsonb(value) => put_bytes(tagged(out, 10), value.as_bytes()),
         }
     }
 }
 
-/// Decodes the output of [`write_list`]. `depth` is the number of enclosing arrays.
+/// Decodes a list of values. `depth` is the number of enclosing arrays.
 fn read_list(from: &mut Cursor<'_>, depth: usize) -> Result<Vec<Datum>, CodecError> {
     let count = from.count32(FIELD)?;
     let mut values = Vec::with_capacity(count.min(from.len()));
@@ -245,18 +175,17 @@ fn read_list(from: &mut Cursor<'_>, depth: usize) -> Result<Vec<Datum>, CodecErr
             1 => Datum::Boolean(from.u8(FIELD)? != 0),
             2 => Datum::Integer(from.i64(FIELD)?),
             3 => Datum::Float(from.f64(FIELD)?),
-            4 => Datum::from(Decimal(from.i128(FIELD)?)),
+            4 => Datum::Decimal(from.str(FIELD)?.parse().map_err(|_| INVALID_NUMERIC)?),
             5 => Datum::Timestamp(from.i64(FIELD)?),
-            tag @ (6 | 16) => Datum::Interval(Interval {
+            6 => Datum::Interval(Interval {
                 months: from.i32(FIELD)?,
                 micros: from.i64(FIELD)?,
-                days: if tag == 6 { 0 } else { from.i32(FIELD)? },
+                days: from.i32(FIELD)?,
             }),
             7 => Datum::text(from.str(FIELD)?),
             8 => Datum::Binary(from.nullable_bytes(FIELD)?.unwrap_or_default().into()),
             9 if depth < ARRAY_DEPTH_MAX => Datum::Array(read_list(from, depth + 1)?.into()),
-            21 => Datum::Decimal(from.str(FIELD)?.parse().map_err(|_| INVALID_NUMERIC)?),
-            20 => Datum::Jsonb(from.str(FIELD)?.into()),
+            10 => Datum::Jsonb(from.str(FIELD)?.into()),
             version => return Err(CodecError::Version { field: FIELD, version }),
         });
     }

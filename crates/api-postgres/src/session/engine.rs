@@ -69,17 +69,11 @@ impl Session {
             return Err(Error::fatal(code::SHUTDOWN, STOPPING));
         }
         let Some(cluster) = &self.context.cluster else { return Ok(None) };
-        let message = match cluster.route().await {
-            Ok(Route::Here(_)) => return Ok(None),
-            Ok(Route::Leader(_)) if self.remote.is_some() || cluster.supports_channels() => {
-                return Ok(Some(cluster.clone()));
-            }
-            Ok(Route::Leader(_)) => {
-                "the leader has changed and the statement was not run; reconnect and retry".to_string()
-            }
-            Err(no_route) => no_route.to_string(),
-        };
-        Err(Error::fatal(code::SHUTDOWN, message))
+        match cluster.route().await {
+            Ok(Route::Here(_)) => Ok(None),
+            Ok(Route::Leader(_)) => Ok(Some(cluster.clone())),
+            Err(no_route) => Err(Error::fatal(code::SHUTDOWN, no_route.to_string())),
+        }
     }
 
     pub(super) async fn describe_sql(&mut self, sql: &Sql, types: Vec<SqlType>) -> Result<Description> {

@@ -40,7 +40,6 @@ use tollgate_sys::{clock, memory_pool::Reservation, offload};
 const DEFAULT_NAME: &str = "tollgate";
 
 const STOPPING: &str = "the server is shutting down; reconnect and retry";
-const RELAY_ENDED: &str = "this node is shutting down or the leader has changed; reconnect and retry";
 
 pub(crate) struct Session {
     context: Arc<PostgresContext>,
@@ -188,14 +187,8 @@ impl Session {
         }
     }
 
-    /// Handles messages until the session ends. `is_relayed` is true if another node proxies the connection.
-    /// `stop` completes when this node shuts down.
-    pub(crate) async fn run(
-        mut self,
-        startup: &Startup,
-        is_relayed: bool,
-        stop: impl Future<Output = ()>,
-    ) -> io::Result<()> {
+    /// Handles messages until the session ends. `stop` completes when this node shuts down.
+    pub(crate) async fn run(mut self, startup: &Startup, stop: impl Future<Output = ()>) -> io::Result<()> {
         if let Err(error) = login::apply_startup_settings(startup, &mut self.settings) {
             self.link.close(error).await;
             return Ok(());
@@ -203,7 +196,7 @@ impl Session {
         self.link.replies.cancel_key(self.registration.key);
         self.ready().await?;
         let mut stop = pin!(stop);
-        while let Some((kind, body)) = self.next_message(is_relayed, &mut stop).await? {
+        while let Some((kind, body)) = self.next_message(&mut stop).await? {
             let _in_flight = self.slot.begin_request();
             let ends_request =
                 self.copy_in.as_ref().map_or(matches!(kind, b'Q' | b'S'), |copy| copy.is_simple);
@@ -240,23 +233,17 @@ impl Session {
 
     /// Returns the next message, or `None` if the session has ended. If the server ends the session, it sends
     /// the reason to the client first.
-    async fn next_message(
-        &mut self,
-        is_relayed: bool,
-        stop: impl Future<Output = ()>,
-    ) -> io::Result<Option<(u8, Vec<u8>)>> {
+    async fn next_message(&mut self, stop: impl Future<Output = ()>) -> io::Result<Option<(u8, Vec<u8>)>> {
         self.message_memory.force_resize(0);
-        let reason = tokio::select! {
+        tokio::select! {
             biased;
-            () = stop => STOPPING,
-            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX, &mut self.message_memory) => match received {
-                // The relaying node has stopped sending, but it still forwards responses to the client.
-                Ok(None) if is_relayed => RELAY_ENDED,
-                Err(error) if is_relayed && error.kind() == io::ErrorKind::UnexpectedEof => RELAY_ENDED,
-                received => return received,
-            },
-        };
-        let error = self.abort(Error::new(code::SHUTDOWN, reason));
+            () = stop => {}
+            received = self.link.receive(limits::POSTGRES_MESSAGE_BYTES_MAX, &mut self.message_memory) => {
+                return received;
+            }
+        }
+
+        let error = self.abort(Error::new(code::SHUTDOWN, STOPPING));
         self.link.drain_and_close(error).await;
         Ok(None)
     }

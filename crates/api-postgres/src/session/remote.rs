@@ -48,23 +48,17 @@ const CHUNK: u8 = b'B';
 /// The message type of a `NoticeResponse`, which precedes the [`Reply`] and is relayed to the client.
 const NOTICE: u8 = b'N';
 
-/// The cluster version from which a leader accepts a [`WireBatch`].
-const BATCH_CLUSTER_VERSION: u32 = 6;
-
 #[derive(Serialize, Deserialize)]
 struct Statement {
     request: u64,
     mode: Mode,
     sql: Sql,
-    /// The parameter types, reduced to those that a leader before cluster version 6 knows.
+    /// The parameter types.
     types: Vec<WireType>,
-    /// The parameter types, or `None` from a follower before cluster version 6.
-    exact_types: Option<Vec<WireType>>,
     key: CancelKey,
     database: String,
     settings: Vec<(String, String)>,
     is_in_transaction: bool,
-    #[serde(default)]
     is_read_only: bool,
     batch: Option<WireBatch>,
 }
@@ -135,9 +129,8 @@ enum ResultHeader {
     /// The rows of a transaction that has committed writes.
     Returned(WireColumns, usize),
     Change(u64),
-    SchemaChange,
-    /// A schema change with warnings.
-    SchemaWarnings(Vec<String>),
+    /// A schema change and its warnings.
+    SchemaChange(Vec<String>),
 }
 
 /// A session's connection to its mirror.
@@ -152,20 +145,12 @@ impl Session {
         sql: &Sql,
         arguments: &Arguments,
     ) -> Result<Output> {
-        let is_outdated =
-            || cluster.members().iter().any(|(_, it)| it.cluster_version < BATCH_CLUSTER_VERSION);
-        if arguments.batch.is_some() && is_outdated() {
-            let message = "a follower cannot forward batches, RETURNING or COPY during an upgrade; \
-                           connect to the leader";
-            return Err(Error::new(code::NOT_SUPPORTED, message));
-        }
         let mut ticket = Ticket::new(cluster, false);
         let statement = Statement {
             request: ticket.request(),
             mode,
             sql: sql.clone(),
-            types: arguments.types.iter().map(|it| WireType(it.voltdb())).collect(),
-            exact_types: Some(arguments.types.iter().copied().map(WireType).collect()),
+            types: arguments.types.iter().copied().map(WireType).collect(),
             key: self.registration.key,
             database: self.database.clone(),
             settings: self.settings.overrides(),
@@ -201,7 +186,7 @@ impl Session {
     }
 
     async fn connect(&mut self, cluster: &Cluster, ticket: &Ticket) -> Result<Remote> {
-        if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_outdated(&remote.1)) {
+        if let Some(remote) = self.remote.take().filter(|remote| !cluster.is_superseded(&remote.1)) {
             return Ok(remote);
         }
         let identity = self.caller.client_identity(self.slot.peer);
@@ -267,8 +252,7 @@ impl Session {
         for header in headers {
             results.push(match header {
                 ResultHeader::Change(rows) => Ok(StatementResult::Change { rows }),
-                ResultHeader::SchemaChange => Ok(StatementResult::SchemaChange { warnings: Vec::new() }),
-                ResultHeader::SchemaWarnings(warnings) => Ok(StatementResult::SchemaChange { warnings }),
+                ResultHeader::SchemaChange(warnings) => Ok(StatementResult::SchemaChange { warnings }),
                 ResultHeader::Rows(columns, count) | ResultHeader::Returned(columns, count) => {
                     self.receive_rows(link, columns, count, has_written).await?
                 }
@@ -346,8 +330,7 @@ impl Session {
                 batch,
                 ..
             } = statement;
-            let is_outdated = statement.exact_types.is_none();
-            let types = statement.exact_types.unwrap_or(types).into_iter().map(|it| it.0).collect();
+            let types = types.into_iter().map(|it| it.0).collect();
             let values = receive_values(&mut session.link, &mut values_memory).await?;
             let batch = match batch {
                 Some(batch) => {
@@ -371,9 +354,6 @@ impl Session {
                 );
             }
             session.publish_idle(is_in_transaction);
-            if is_outdated && let Some(Ok(output)) = &mut outcome {
-                codec::downgrade(output);
-            }
             send_reply(&mut session.link, mode, outcome.filter(|it| it.is_ok() || cluster.is_open(&channel)))
                 .await?;
         }
@@ -387,8 +367,7 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
         }
         StatementResult::Rows { rows, .. } => ResultHeader::Rows(rows.columns[..].into(), rows.rows.len()),
         StatementResult::Change { rows } => ResultHeader::Change(*rows),
-        StatementResult::SchemaChange { warnings } if warnings.is_empty() => ResultHeader::SchemaChange,
-        StatementResult::SchemaChange { warnings } => ResultHeader::SchemaWarnings(warnings.clone()),
+        StatementResult::SchemaChange { warnings } => ResultHeader::SchemaChange(warnings.clone()),
     };
     match (outcome, mode) {
         (None, _) => write_json(link, &Reply::ChannelClosed)?,

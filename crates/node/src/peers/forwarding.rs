@@ -33,8 +33,6 @@ use tollgate_config::limits;
 use tollgate_engine::forwarding::Channel;
 use tollgate_sys::{clock, crash, tls::Stream};
 
-/// The cluster version that introduced channels and receipts.
-const CLUSTER_VERSION: u32 = 2;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A node's forwarding state.
@@ -70,8 +68,9 @@ struct ChannelId {
 #[derive(Clone)]
 pub struct Upstream {
     pub leader: u64,
-    /// The channel and the leader's crash watch. `None` until all members support channels.
-    channel: Option<(ChannelId, Arc<TcpStream>)>,
+    channel: ChannelId,
+    /// The socket on which the leader reports a crash.
+    crash_watch: Arc<TcpStream>,
 }
 
 impl Forwarding {
@@ -83,20 +82,10 @@ impl Forwarding {
 
 /// The follower's side.
 impl Cluster {
-    /// Returns whether all members run a version that supports forwarding channels.
-    pub fn supports_channels(&self) -> bool {
-        let version = self.members().iter().map(|(_, profile)| profile.cluster_version).min();
-        version >= Some(CLUSTER_VERSION)
-    }
-
-    /// Returns whether new requests need a new connection, even if the leader is the same member.
-    pub fn is_outdated(&self, upstream: &Upstream) -> bool {
-        upstream.channel.is_none() && self.supports_channels() || self.is_superseded(upstream)
-    }
-
-    /// Returns whether a later term has committed an entry.
+    /// Returns whether a later term has committed an entry. New requests then need a new connection, even if
+    /// the leader is the same member.
     pub fn is_superseded(&self, upstream: &Upstream) -> bool {
-        upstream.channel.as_ref().is_some_and(|(id, _)| self.replication.receipts().position().term > id.term)
+        self.replication.receipts().position().term > upstream.channel.term
     }
 
     /// Connects to the leader, which may be this node. `receipts` belong to the requests to be resubmitted.
@@ -113,20 +102,11 @@ impl Cluster {
             if last_leader.replace(leader).is_some_and(|last| last != leader) {
                 since = clock::now();
             }
-            if receipts.is_empty()
-                && matches!(service, Service::Volt | Service::Http)
-                && !self.supports_channels()
-            {
-                match self.connect(leader, service, identity.cloned(), since).await? {
-                    Some(stream) => return Ok((stream, Upstream { leader, channel: None })),
-                    None => continue,
-                }
-            }
             let open = Command::Open { service, receipts: STANDARD.encode(receipts) };
             if let Some((stream, id)) = self.command::<ChannelId>(leader, identity, open, since).await?
                 && let Some(crash_watch) = self.crash_watch(leader, id.term, since).await?
             {
-                return Ok((stream, Upstream { leader, channel: Some((id, crash_watch)) }));
+                return Ok((stream, Upstream { leader, channel: id, crash_watch }));
             }
         }
     }
@@ -134,7 +114,7 @@ impl Cluster {
     /// Waits until this node has every receipt of an abandoned connection. Returns `None` if it cannot get
     /// them, usually because it has no quorum.
     pub async fn resolve(&self, upstream: &Upstream) -> Option<CloseReason> {
-        let (id, crash_watch) = upstream.channel.as_ref()?;
+        let Upstream { channel: id, crash_watch, .. } = upstream;
         let silence =
             Duration::from_millis(self.replication.read(|consensus| consensus.silence_ms(upstream.leader)));
         let (since, mut barrier) = (clock::now(), None);

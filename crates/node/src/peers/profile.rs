@@ -28,9 +28,6 @@ pub struct Profile {
     /// Process start time, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub started_ms: i64,
-    /// Whether the node accepts relayed clients on its peer port.
-    #[serde(default)]
-    pub(crate) takes_relays: bool,
     pub peers: Endpoint,
     pub volt: Endpoint,
     pub http: Endpoint,
@@ -86,7 +83,6 @@ impl Profile {
             version: env!("CARGO_PKG_VERSION").to_string(),
             cluster_version: CLUSTER_VERSION,
             started_ms: clock::wall_us() / 1000,
-            takes_relays: true,
             peers: endpoint(peers),
             volt: endpoint(ports.volt),
             http: endpoint(ports.http),

@@ -67,32 +67,13 @@ pub(super) async fn open(
     service: Service,
     identity: Option<ClientIdentity>,
 ) -> io::Result<Stream> {
-    let connect = async |address: &str| {
-        let socket = TcpStream::connect(address).await?;
-        // A firewall may silently drop an idle connection, which would block the next call for minutes.
-        socket2::SockRef::from(&socket).set_tcp_keepalive(&link::KEEPALIVE)?;
-        socket.set_nodelay(true).map(|()| socket)
-    };
-    if !leader.takes_relays {
-        // A leader on the previous version has no authentication and accepts clients only on the client
-        // ports.
-        let port = match service {
-            Service::Volt => &leader.volt,
-            Service::Http => &leader.http,
-            Service::Kafka => &leader.kafka,
-            Service::Postgres => return Err(io::Error::other("the peer's version has no PostgreSQL port")),
-            Service::Forwarding => {
-                return Err(io::Error::other("the peer's version has no forwarding channels"));
-            }
-            Service::Audit => return Err(io::Error::other("the peer's version has no audit log")),
-            Service::Statistics => {
-                return Err(io::Error::other("the peer's version does not report statistics"));
-            }
-        };
-        return connect(&port.to_string()).await.map(Stream::Plain);
-    }
     let address = leader.peers.to_string();
-    let mut socket = connect(&loopback.map_or_else(|| address.clone(), |own| own.to_string())).await?;
+    let mut socket =
+        TcpStream::connect(loopback.map_or_else(|| address.clone(), |own| own.to_string())).await?;
+    // A firewall may silently drop an idle connection, which would block the next call for minutes.
+    socket2::SockRef::from(&socket).set_tcp_keepalive(&link::KEEPALIVE)?;
+    socket.set_nodelay(true)?;
+
     socket.write_all(&RELAY_MAGIC).await?;
     let mut link = connector.as_client(socket, &address).await?;
     link.send_json(&Opening { cluster, service, voucher: identity }).await?;
