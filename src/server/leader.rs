@@ -149,9 +149,7 @@ impl LeaderTasks {
                 core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
-        let registry = core.router.registry();
-        let warnings = registry.path_warnings().chain(registry.pack_warnings().iter().cloned());
-        warnings.for_each(|warning| tracing::warn!("{warning}"));
+        core.router.registry().pack_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
         self.schemas.invalidate();
         self.activate_config(leader_epoch).await?;
         self.tolerate(

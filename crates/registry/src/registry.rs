@@ -660,24 +660,6 @@ impl Registry {
         self.paths.get(path).copied()
     }
 
-    /// Returns a warning for each policy that is unreachable because another policy has the same HTTP path.
-    /// Older versions allowed such conflicts.
-    pub fn path_warnings(&self) -> impl Iterator<Item = String> {
-        let policies = self.named().filter_map(|registered| registered.decision_policy());
-        policies.filter_map(|policy| {
-            let path = &policy.trigger.http.as_ref()?.path;
-            let owner = self.get(self.find_path(path)?).policy.as_ref()?;
-            let warning = || {
-                format!(
-                    "policy {} of pack {} is unreachable at {path} because policy {} of pack {} uses the \
-                     same path; change one of the paths",
-                    policy.id.name, policy.id.pack, owner.id.name, owner.id.pack
-                )
-            };
-            (!Arc::ptr_eq(policy, owner)).then(warning)
-        })
-    }
-
     /// Looks up a procedure by name, falling back to a case-insensitive match.
     #[inline]
     pub fn find(&self, name: &str) -> Option<ProcedureId> {

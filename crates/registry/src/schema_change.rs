@@ -415,9 +415,6 @@ struct NewRules {
     /// The new rulesets, with their pack names.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
-    /// The pack versions that this change replaces. If a pack was deployed before deployment histories were
-    /// recorded, its replaced version becomes the first entry of its history.
-    predecessors: Vec<Deployment>,
     /// The catalog that the rules were compiled against, as DDL.
     ddl: String,
 }
@@ -432,13 +429,10 @@ impl NewRules {
         let deployments: Vec<_> =
             new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         let rulesets = deployments.iter().map(|entry| (entry.pack.clone(), Ruleset(entry.ruleset))).collect();
-        let replaced = before.packs.iter().filter(|old| new.iter().any(|pack| pack.name == old.name));
-        let predecessors = replaced.map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         NewRules {
             lists: tollgate_rules::lists_of(after),
             is_upgrading,
             rulesets,
-            predecessors,
             deployments,
             ddl: ddl::render(after),
         }
@@ -446,9 +440,6 @@ impl NewRules {
 
     /// Writes the deployments and rulesets to partition 0.
     fn persist(&self, store: &mut Store, now_us: i64) -> Result<(), Abort> {
-        for predecessor in &self.predecessors {
-            deployments::begin_history(store, predecessor)?;
-        }
         for deployment in &self.deployments {
             deployments::record(store, deployment, now_us)?;
         }
@@ -648,19 +639,6 @@ mod tests {
         let new =
             SchemaChange::by_schemas(&both, &Store::new(Arc::default()), CONFIGURED_AT_START, 0).map(drop);
         assert_eq!(error_message(new), conflict_message("a", "b"));
-        let more = registry(&[pack("a", "/check"), pack("b", "/check"), pack("c", "/c")]);
-        let store = Store::new(both.catalog().clone());
-        assert!(
-            SchemaChange::by_schemas(&more, &store, CONFIGURED_AT_START, 0)
-                .expect("startup succeeds")
-                .is_some()
-        );
-        let warnings: Vec<String> = both.path_warnings().collect();
-        assert_eq!(
-            warnings,
-            ["policy check_a of pack a is unreachable at /check because policy check_b of pack b uses \
-                 the same path; change one of the paths"]
-        );
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! key is the content, so interning cannot change a score. A reference compiles while a loaded [`ModelSet`]
 //! contains it, or if the file was passed to [`add_local`]. Otherwise, it is a compile error.
 //!
-//! A pack can also contain a small model inline, as all packs of earlier releases do.
+//! A pack can also contain a small model inline.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;

@@ -9,7 +9,7 @@ use tollgate_procedures::{Kind, Procedure};
 use tollgate_registry::Registry;
 use tollgate_rules::{
     Policy,
-    model::{Conversion, EventTable, Format, HttpEndpoint, Input, is_server_path},
+    model::{Conversion, EventTable, Format, HttpEndpoint, Input},
     runtime::dry_run::DETAIL_COLUMNS,
 };
 
@@ -24,11 +24,9 @@ pub(super) fn add_operations(document: &mut Value, registry: &Registry) {
     procedures.sort_by_key(|registered| &registered.procedure.name);
     for registered in procedures {
         let procedure = &registered.procedure;
-        // Earlier versions allowed paths that are now unreachable.
         if let Some(policy) = &registered.policy
             && let Some(endpoint) = &policy.trigger.http
             && registry.find_path(&endpoint.path) == registry.find(&procedure.name)
-            && !is_server_path(&endpoint.path)
         {
             builder.add_policy(policy, endpoint);
         }

@@ -11,9 +11,8 @@ use tollgate_rules::{
     compile::pack_schema,
     deploy::{
         conflicts,
-        deployments::{self, Deployment, DeploymentKind},
+        deployments::{self, DeploymentKind},
     },
-    model_store,
     runtime::guards,
 };
 use tollgate_schema::{
@@ -71,8 +70,8 @@ impl SchemaChange {
         configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        let (mut declared, mut last) = (ddl::declarations(schemas), stored_declarations(store));
-        update_inline_models(&mut last, registry.declared());
+        let mut declared = ddl::declarations(schemas);
+        let last = stored_declarations(store);
         if registry.lacks_compiled_schemas() {
             declared.insert(NO_COMPILED_SCHEMAS.to_string(), String::new());
         } else if last.contains_key(NO_COMPILED_SCHEMAS) {
@@ -171,11 +170,11 @@ impl<'a> StartupPlan<'a> {
             (tollgate_rules::ruleset(pack), deployments::history(self.store, &pack.name));
         let differs = active.is_none_or(|known| tollgate_rules::ruleset(known) != ruleset);
         let since_us = match self.last.get(&key) {
-            Some(files) => self
+            Some(_) => self
                 .last
                 .get(&since)
                 .and_then(|text| text.parse().ok())
-                .or_else(|| deployed_us(files, &entries)),
+                ,
             // The pack is new to the configuration but may have been deployed earlier.
             None => active.map(|_| i64::MIN),
         };
@@ -218,29 +217,6 @@ impl<'a> StartupPlan<'a> {
             self.additive_only.insert(key);
         }
     }
-}
-
-/// Updates the last declaration of each pack whose files are unchanged, but whose models an earlier release
-/// stored inline. Such a pack must keep its ruleset and must not replace a later deployment.
-fn update_inline_models(last: &mut Declarations, declared: &Catalog) {
-    for pack in declared.packs.iter().filter(|pack| model_store::references(pack).next().is_some()) {
-        let (Some(text), current) = (last.get_mut(&format!("pack {}", pack.name)), ddl::pack_text(pack))
-        else {
-            continue;
-        };
-        let is_same = |old: &PackDef| model_store::inline_like(pack, old) == *old;
-        if *text != current && ddl::parse(text).is_ok_and(|old| old.packs.iter().any(is_same)) {
-            *text = current;
-        }
-    }
-}
-
-/// Returns when the pack in `declaration` was last deployed. This is the fallback for data from releases that
-/// did not record `FILES_SINCE`.
-fn deployed_us(declaration: &str, history: &[Deployment]) -> Option<i64> {
-    let ruleset = tollgate_rules::ruleset(ddl::parse(declaration).ok()?.packs.first()?);
-    let mut deployments = history.iter().filter(|entry| entry.kind == DeploymentKind::Deployment);
-    deployments.rfind(|entry| entry.ruleset == ruleset.0).map(|entry| entry.at_us)
 }
 
 /// Copies into the new version of each replaced pack the state that a regular deployment also preserves: the

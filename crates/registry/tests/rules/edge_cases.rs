@@ -268,7 +268,7 @@ fn misleading_pack_is_rejected_unless_already_deployed() {
             matches!(&found[..], [only] if only.is_error && only.message.contains(expected)),
             "{found:?}"
         );
-        // If an earlier server version stored this pack, it must keep running with a warning.
+        // If the pack is already active, it must keep running with a warning.
         let registry = Registry::new().pack(&pack).unwrap();
         assert!(registry.bind(registry.catalog().clone()).pack_warnings().concat().contains(expected));
         SchemaChange::by_ddl(&registry, "CREATE TABLE other (id INTEGER)", 0).map(drop).unwrap();

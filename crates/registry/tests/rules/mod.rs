@@ -499,11 +499,8 @@ fn reserved_http_path_is_rejected() {
     assert_eq!(check("/api/v1/packs/mine"), reserved("/api/v1/packs/mine"));
     assert_eq!(check("/metrics"), reserved("/metrics"));
     assert_eq!(check("/api/v1/packsaddle"), Ok(()));
-    // A pack that an earlier release accepted still loads, but cannot be deployed again.
     let path = "/api/v1/webhooks/payments";
     assert_eq!(check(path), reserved(path));
-    let registry = Registry::new().pack(&payments_with("assess.toml", "/api/v1/risk/assess", path)).unwrap();
-    assert!(registry.find_path(path).is_some());
 }
 
 #[test]

@@ -41,8 +41,8 @@ use crate::{
     is_attachment,
     model::{
         DataSources, DecisionCounters, Declines, HttpEndpoint, KafkaEndpoint, ListUse, OutputField, Policy,
-        PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_newly_reserved, is_server_path,
-        reads_other_partitions, rule_positions,
+        PolicyId, PolicyStats, RuleLogic, Ruleset, Trigger, is_server_path, reads_other_partitions,
+        rule_positions,
     },
     runtime::guards,
 };
@@ -433,10 +433,7 @@ impl PolicyCompiler<'_> {
             self.diagnostics.error(http.path.span().start, message);
         } else if is_server_path(path) {
             let message = format!("path {path} is reserved by the server; choose another path");
-            match is_newly_reserved(path) {
-                true => self.diagnostics.mistake(http.path.span().start, message),
-                false => self.diagnostics.error(http.path.span().start, message),
-            }
+            self.diagnostics.error(http.path.span().start, message);
         }
         Some(HttpEndpoint {
             path: path.clone(),

@@ -10,7 +10,7 @@ use tollgate_schema::catalog::{Catalog, PackDef};
 
 /// The name prefix of shadow files, which are stored in the active pack.
 const PREFIX: &str = "@shadow/";
-/// The name suffix of shadow files, which keeps older servers from loading them as active policies.
+/// The name suffix of shadow files, which distinguishes their extensions from those of active files.
 const SUFFIX: &str = "~";
 
 /// Returns the shadow version of a pack, if it has one.

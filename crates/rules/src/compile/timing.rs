@@ -102,7 +102,7 @@ impl<'a> PolicyCompiler<'a> {
         let texts = outputs.chain(texts.flatten()).map(Spanned::get_ref);
         let texts = texts.chain(tables.map(|(_, text)| text)).chain(features.map(|(name, _)| name));
         let mut referenced_names: BTreeSet<&str> = texts.flat_map(|text| words(text)).collect();
-        // Policies without features may predate them, and must keep the layout of their observations.
+        // A policy without features scores only the models that it references.
         let scores_all = self.is_synchronous() && !self.definition.features.0.is_empty();
         for (name, model) in self.definition.models.0.iter().rev() {
             referenced_names.extend(scores_all.then_some(name.as_str()));

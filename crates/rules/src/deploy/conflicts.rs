@@ -1,7 +1,7 @@
 //! Detects packs that compile but conflict with other packs or tables.
 //!
 //! A deployment or DDL statement that introduces a conflict is rejected. Startup tolerates existing
-//! conflicts, because an earlier release may have accepted them. Even at startup, a new pack is rejected if
+//! conflicts, because a schema file may alter a deployed table. Even at startup, a new pack is rejected if
 //! it has a *mistake*: a construct that compiles but would not behave as written.
 
 use crate::{

@@ -171,7 +171,7 @@ pub struct ProposalTerms {
     pub command: String,
 }
 
-/// The fields that a proposal stores next to its [`DeploymentTerms`]. Older versions did not write them.
+/// The fields that a proposal stores next to its [`DeploymentTerms`].
 #[derive(Serialize, Deserialize)]
 struct Endorsement {
     sha256: String,
@@ -242,10 +242,9 @@ impl Deployment {
         }
     }
 
-    /// Returns the terms of a proposal. Proposals from releases that did not store terms get the defaults.
+    /// Returns the terms of a proposal.
     fn terms(&self) -> Option<DeploymentTerms> {
-        let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
-        (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
+        serde_json::from_str(self.guards.as_deref().filter(|_| self.kind == DeploymentKind::Proposal)?).ok()
     }
 
     fn endorsement(&self) -> Option<Endorsement> {
@@ -373,16 +372,6 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
 /// Returns a pack's full history. `store` must be partition 0.
 pub fn history(store: &Store, pack: &str) -> Vec<Deployment> {
     rows(store, pack).iter().filter_map(Deployment::from_row).collect()
-}
-
-/// Records an entry for the active rules if the history is empty or has only proposals.
-pub fn begin_history(store: &mut Store, active: &Deployment) -> Result<(), Abort> {
-    let tables = SystemTables::new(store.catalog());
-    let tx = tables.tx(store, 0);
-    let is_new =
-        rows(tx.store(), &active.pack).iter().all(|entry| entry.kind() == DeploymentKind::Proposal.name());
-    let since_us = tx.read().tollgate_rulesets().get(&active.pack, active.ruleset).map(|stored| stored.at());
-    since_us.filter(|_| is_new).map_or(Ok(()), |since_us| record(store, active, since_us))
 }
 
 /// Appends an entry to the history. `store` must be partition 0.

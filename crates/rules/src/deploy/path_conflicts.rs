@@ -9,8 +9,7 @@ use crate::{
 };
 use tollgate_schema::catalog::{Catalog, PackDef};
 
-/// Rejects a path that policies in two packs claim. Existing conflicts are allowed, so that the server can
-/// start with data from a release that accepted them.
+/// Rejects a path that policies in two packs claim.
 pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError> {
     let mut claims: Vec<(&str, &Policy)> = Vec::new();
     let compiled = after.packs().filter_map(|(_, compiled)| compiled.as_ref().ok());
@@ -25,7 +24,6 @@ pub fn check(before: &Catalog, after: &CompiledCatalog) -> Result<(), PackError>
             pack.is_some_and(|pack| error_at_path(pack, path, "").is_some())
         };
         let (owner, newcomer) = match (had_path(other), had_path(policy)) {
-            (true, true) => continue,
             (false, true) => (&**policy, *other),
             _ => (*other, &**policy),
         };

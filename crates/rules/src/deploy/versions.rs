@@ -46,14 +46,7 @@ impl Versions {
 }
 
 pub(crate) fn procedure() -> Procedure {
-    let read = Procedure::system(|tx, VersionsRead { pack }| {
-        let mut versions = Versions::of(deployments::rows(tx.store(), &pack));
-        // A pack that predates the history becomes its first entry when it is replaced.
-        if versions.rulesets.is_empty() {
-            let active = tx.store().catalog().packs.iter().find(|known| known.name == pack);
-            versions.rulesets.extend(active.map(|active| crate::ruleset(active).0));
-        }
-        Ok(versions)
-    });
+    let read =
+        Procedure::system(|tx, VersionsRead { pack }| Ok(Versions::of(deployments::rows(tx.store(), &pack))));
     read.read_only()
 }

@@ -68,5 +68,5 @@ pub(crate) use texts::TEXTS_BYTES_MAX;
 pub use texts::Texts;
 pub use trigger::{
     Format, HistoryRead, HttpEndpoint, KafkaEndpoint, Routing, Schedule, SchemaFormat, Trigger,
-    is_newly_reserved, is_server_path,
+    is_server_path,
 };

@@ -94,7 +94,7 @@ impl Scoring {
     }
 
     pub fn score<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i16 {
-        // Packs deployed by earlier releases may have a group with a negative cap.
+        // A group with a negative cap compiles, although it cannot be deployed.
         self.scores[(self.points(hits).max(self.points_min) - self.points_min) as usize]
     }
 

@@ -96,6 +96,10 @@ const SERVER_PATHS: &[&str] = &[
     "/api/v1/model-files",
     "/api/v1/lists",
     "/api/v1/casework",
+    "/api/v1/cases",
+    "/api/v1/comments",
+    "/api/v1/entities",
+    "/api/v1/webhooks",
     "/api/v1/exports",
     "/api/v1/health",
     "/api/v1/status",
@@ -117,23 +121,10 @@ const SERVER_PATHS: &[&str] = &[
     "/contexts",
 ];
 
-/// Reserved prefixes that earlier releases allowed policies to use. Deployed policies keep such paths.
-const NEWER_SERVER_PATHS: &[&str] =
-    &["/api/v1/cases", "/api/v1/comments", "/api/v1/entities", "/api/v1/webhooks"];
-
 /// Returns whether the server reserves a path.
 pub fn is_server_path(path: &str) -> bool {
-    path == "/" || is_below(path, SERVER_PATHS) || is_newly_reserved(path)
-}
-
-/// Returns whether a path is reserved, but can belong to a policy that an earlier release deployed.
-pub fn is_newly_reserved(path: &str) -> bool {
-    is_below(path, NEWER_SERVER_PATHS)
-}
-
-fn is_below(path: &str, roots: &[&str]) -> bool {
-    let mut rests = roots.iter().filter_map(|root| path.strip_prefix(*root));
-    rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
+    let mut rests = SERVER_PATHS.iter().filter_map(|root| path.strip_prefix(*root));
+    path == "/" || rests.any(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
 /// The message format of an endpoint.
@@ -169,7 +160,7 @@ impl Schedule {
             - (local_us - self.offset_us).rem_euclid(self.every_us)
     }
 
-    pub(crate) fn is_short(&self) -> bool {
+    fn is_short(&self) -> bool {
         self.every_us <= HOUR_US
     }
 

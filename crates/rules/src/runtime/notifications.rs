@@ -83,7 +83,6 @@ fn append(
     details: [Value; 4],
 ) -> Result<(), Abort> {
     let (catalog, event, now_us) = (tx.store().catalog(), &policy.event, tx.now_us());
-    // Offline tools can evaluate rules on data from an earlier release.
     let Some(table) = catalog.find(stream) else { return Ok(()) };
     let (id, offset) = (id.map(hex), tx.store().stream_bounds(table).1);
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));

@@ -143,9 +143,7 @@ pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRe
     let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
     let schedule = require_schedule(policy)?;
     let name = &format!("{} {}", policy.id.full_name, schedule.description);
-    let last_run = |name: &str| tx.read().tollgate_runs().get(name).map(|run| run.period_start());
-    // Earlier releases keyed runs by policy name only, and measured all periods in local time.
-    let last_us = last_run(name).or_else(|| last_run(&policy.id.full_name).filter(|_| !schedule.is_short()));
+    let last_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());
     if !call.is_done && last_us.is_some() {
         return Ok(last_us < Some(call.period_us));
     }

@@ -42,8 +42,7 @@ const VERSION: i8 = 1;
 /// The reserved column hash that identifies the extras among the event's values.
 const EXTRAS_HASH: [u8; HASH_BYTES] = [0; HASH_BYTES];
 
-/// Optional data that most decisions lack. It is encoded as an extra event value. Older servers treat that
-/// value as a dropped column and skip it, so an upgrade can be rolled back.
+/// Optional data that most decisions lack. It is encoded as an extra event value.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct DecisionExtras<'a> {
     /// Rules that matched but had no effect, because they were suppressed or demoted.
@@ -447,17 +446,15 @@ impl DecisionExtras<'_> {
         for (key, value) in &self.computed {
             writer.put_i64(*key).put_value(value);
         }
-        if self.import.is_some() || !self.labels.is_empty() {
-            writer.put_i8(self.import.is_some().into());
-            if let Some(import) = self.import {
-                writer.put_i64(import.imported_us).put_i32(import.position).put_i8(import.is_adopted.into());
-            }
-            writer.put_i16(self.labels.len() as i16);
-            for record in &self.labels {
-                writer.put_str(&record.column).put_value(&record.label.as_deref().into());
-                writer.put_i64(record.recorded_us).put_value(&record.known_us.into());
-                writer.put_i8(record.is_imported.into());
-            }
+        writer.put_i8(self.import.is_some().into());
+        if let Some(import) = self.import {
+            writer.put_i64(import.imported_us).put_i32(import.position).put_i8(import.is_adopted.into());
+        }
+        writer.put_i16(self.labels.len() as i16);
+        for record in &self.labels {
+            writer.put_str(&record.column).put_value(&record.label.as_deref().into());
+            writer.put_i64(record.recorded_us).put_value(&record.known_us.into());
+            writer.put_i8(record.is_imported.into());
         }
         writer.finish();
         bytes
@@ -508,15 +505,9 @@ impl<'a> Values<'a> {
                 rules: values.list(Values::text)?,
             })
         })?;
-        // The extras of earlier versions end here, and those versions ignore what follows.
-        let computed = match self.0.rest() {
-            [] => Vec::new(),
-            _ => self.list(|values| Some((values.integer()?, values.value()?)))?,
-        };
-        let (import, labels) = match self.0.rest() {
-            [] => (None, Vec::new()),
-            _ => (self.if_present(Values::import)?, self.list(Values::label)?),
-        };
+        let computed = self.list(|values| Some((values.integer()?, values.value()?)))?;
+        let import = self.if_present(Values::import)?;
+        let labels = self.list(Values::label)?;
         Some(DecisionExtras { muted, row_values, shadow, computed, import, labels })
     }
 
