@@ -46,22 +46,33 @@ fn procedures_obey_types_and_constraints_after_restart() {
 }
 
 #[test]
-fn schema_file_check_waits_until_existing_rows_satisfy_it() {
+fn schema_file_check_that_cannot_be_enforced_prevents_startup() {
     let shell = "test -e shop.sql || echo 'CREATE TABLE w (n INTEGER);' > shop.sql";
     let mut server =
         Server::with(&Settings { keys: "schema = [\"shop.sql\"]\n", shell, ..Settings::default() });
     sql(&server, "INSERT INTO w VALUES (-1)");
     server.kill();
-    let schema = "CREATE TABLE w (n INTEGER CHECK (n > 0) CHECK (unknown_function(n)) CHECK (n < 9));";
-    fs::write(server.data_directory().with_file_name("shop.sql"), schema).unwrap();
-    server.restart();
-    assert_eq!(call(&server, "W.insert", &["-2"]), "");
-    assert!(call(&server, "W.insert", &["9"]).contains("\"w_n_check2\""));
-    for warning in ["W_N_CHECK of W is not applied: existing rows", "W_N_CHECK1 of W is not applied"] {
-        crate::support::wait::until(|| server.log().contains(warning).then_some(())).expect(warning);
+
+    let path = server.data_directory().with_file_name("shop.sql");
+    let declare = |checks: &str| fs::write(&path, format!("CREATE TABLE w (n INTEGER {checks});")).unwrap();
+    for (check, expected) in [
+        ("CHECK (misspelled > 0)", "misspelled"),
+        ("CHECK (unknown_function(n))", "unknown_function"),
+        ("CONSTRAINT violated_by_rows CHECK (n > 0)", "violated_by_rows"),
+    ] {
+        declare(check);
+        server.spawn();
+        assert!(!server.wait_for_exit().success(), "{check}");
+        assert!(server.log().to_lowercase().contains(expected), "{}", server.log());
     }
+
+    declare("CHECK (n < 9)");
+    server.restart();
+    assert!(call(&server, "W.insert", &["9"]).contains("\"w_n_check\""));
     sql(&server, "DELETE FROM w");
     server.kill();
+
+    declare("CHECK (n > 0)");
     server.restart();
     assert!(call(&server, "W.insert", &["-2"]).contains("\"w_n_check\""));
 }

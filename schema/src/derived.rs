@@ -142,13 +142,8 @@ fn parse_table(text: &str) -> TableDef {
 }
 
 /// Returns `after`, the successor of `before`, with derived tables that match their sources. Drops those that
-/// are not `wanted`. Appends the missing ones if `may_create` is set.
-pub fn reconcile(
-    before: &Catalog,
-    after: &Catalog,
-    mut wanted: BTreeSet<Derived>,
-    may_create: bool,
-) -> Catalog {
+/// are not `wanted`, and appends the missing ones.
+pub fn reconcile(before: &Catalog, after: &Catalog, mut wanted: BTreeSet<Derived>) -> Catalog {
     let mut result = after.clone();
     for (id, table) in (0..).zip(&before.tables).filter(|(_, table)| table.derived_from().is_some()) {
         result.tables[usize::from(id)] = match Derived::reusable_as(table, before, after) {
@@ -156,7 +151,7 @@ pub fn reconcile(
             _ => TableDef::dropped(id),
         };
     }
-    for derived in wanted.into_iter().filter(|_| may_create) {
+    for derived in wanted {
         if result.find(BACKFILLS).is_none() {
             result.tables.push(parse_table(&format!(
                 "CREATE TABLE {BACKFILLS} (TARGET INTEGER NOT NULL, RESUME_AT VARBINARY(1048576),

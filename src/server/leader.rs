@@ -134,8 +134,6 @@ impl LeaderTasks {
     async fn take_over(&self, leader_epoch: LeaderEpoch) -> Result<()> {
         let core = &self.core;
         self.wait_for_partitions().await?;
-        let is_upgrading = core.cluster.as_ref().is_some_and(|it| it.unfinished_upgrade().is_some());
-        core.router.registry().defer_derived_tables(is_upgrading);
         let timestamp_us = schemas_timestamp_us(core);
         self.had_older_files.store(timestamp_us.is_none(), Relaxed);
         let applied = core.schema_changes.apply_startup_schemas(timestamp_us).await;

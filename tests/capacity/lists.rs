@@ -45,7 +45,7 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
     let files = vec![("pay.toml".into(), POLICY.into()), ("schema.sql".into(), SCHEMA.into())];
     let registry = Arc::new(Registry::new().pack(&PackDef { name: "p".into(), files }).unwrap());
     let mut stores = Vec::from_iter((0..8).map(|_| Store::new(registry.catalog().clone())));
-    lists::deploy(&mut [&mut stores[0]], &tollgate_rules::lists_of(registry.catalog()), false, 0).unwrap();
+    lists::deploy(&mut [&mut stores[0]], &tollgate_rules::lists_of(registry.catalog()), 0).unwrap();
     stores[0].take_effects();
     let (mut engine, mut log, ring) =
         (leading_with_stores(&registry, stores), ManualLog::default(), Ring::new(8));

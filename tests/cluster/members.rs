@@ -106,15 +106,6 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     let (http, volt) = (node.http.to_string(), node.volt.to_string());
     assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
     assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
-    for (action, body) in [
-        ("import", r#"{"columns": [], "rows": []}"#),
-        ("labels", r#"{"labels": [["a", "fraud"]], "delay": "1d"}"#),
-        ("labels", r#"{"labels": [["a", "fraud", "2026-03-02T10:00:00Z"]]}"#),
-    ] {
-        let path = format!("/api/v1/packs/p/policies/p/{action}");
-        let reply = http::post(node.http, &path, "application/json", body).unwrap();
-        assert!(reply.status == 409 && reply.body.contains(upgrade_notice), "{}", reply.body);
-    }
     let status = status_of(node);
     assert!(status.contains(", cluster version 0):") && status.contains(upgrade_notice), "{status}");
     load(node);

@@ -435,9 +435,6 @@ async fn label(
     Path(policy): Path<PolicyName>,
     JsonBody(request): JsonBody<LabelRequest>,
 ) -> Result<Json<LabelResult>, ApiError> {
-    if request.delay.is_some() || request.labels.iter().any(|entry| entry.2.is_some()) {
-        context.require_upgrade_complete("store label times")?;
-    }
     if request.labels.iter().any(|entry| entry.3.is_some()) {
         authorize_key_lookup(&context, &caller, &policy)?;
     }

@@ -150,8 +150,6 @@ async fn add(
     QueryParams(query): QueryParams<ThreadQuery>,
     JsonBody(comment): JsonBody<NewComment>,
 ) -> Result<Json<CommentThread>, ApiError> {
-    // An old leader would not erase comments.
-    context.require_upgrade_complete("add a comment")?;
     let (author, text) = (required_author(&caller, comment.author)?, comment.text.trim().to_string());
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
         return Err(ApiError::parameter("text", format!("must be 1 to {TEXT_BYTES_MAX} bytes long")));

@@ -155,7 +155,6 @@ impl<'a> Drafts<'a> {
         base: Ruleset,
         files: Files,
     ) -> Result<Json<PackDraft>, ApiError> {
-        self.context.require_upgrade_complete("save a draft")?;
         check_size(&files)?;
         let (before, router) = (self.base_files(base).await?, &self.context.router);
         let changed = before.keys().chain(files.keys()).filter(|name| before.get(*name) != files.get(*name));

@@ -206,8 +206,6 @@ async fn create(
     if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
     }
-    // A leader of the previous release would not publish anything.
-    context.http.require_upgrade_complete("create a webhook")?;
     let (events, secret) = (events.or(Some(EventType::ALL.into())), Some(new_secret()));
     let call = WebhookSave { name, is_new: true, url: Some(url), events, secret, ..WebhookSave::default() };
     Ok(with_secret(save(&context, &caller, "created", call).await?))

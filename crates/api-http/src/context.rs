@@ -1,7 +1,5 @@
 //! The dependencies of the HTTP front end, which the server supplies at startup.
 
-use crate::error::ApiError;
-use axum::http::StatusCode;
 use std::sync::Arc;
 use tollgate_config::Config;
 use tollgate_node::{
@@ -38,12 +36,3 @@ pub struct HttpContext {
     pub historical_exposures: HistoricalExposures,
 }
 
-impl HttpContext {
-    /// Fails during a rolling upgrade, for an `action` that stores data which older nodes would misread.
-    pub fn require_upgrade_complete(&self, action: &str) -> Result<(), ApiError> {
-        let Some(reason) = self.cluster.as_ref().and_then(|cluster| cluster.unfinished_upgrade()) else {
-            return Ok(());
-        };
-        Err(ApiError::new(StatusCode::CONFLICT, "upgrade_under_way", format!("cannot {action}: {reason}")))
-    }
-}

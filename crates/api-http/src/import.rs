@@ -179,7 +179,6 @@ async fn handle(
     Path(name): Path<PolicyName>,
     JsonBody(request): JsonBody<ImportRequest>,
 ) -> Result<Json<ImportResult>, ApiError> {
-    context.require_upgrade_complete("import events")?;
     budget::offload_handler().await;
     let (registry, count) = (context.router.registry(), request.rows.len());
     let (policies, catalog) = (registry.policies(), registry.catalog());

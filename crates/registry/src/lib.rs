@@ -7,7 +7,6 @@
 //!
 //! This crate performs no I/O and reads no clock.
 
-mod checks;
 pub mod drafts;
 pub mod pack_tests;
 pub mod privileges;

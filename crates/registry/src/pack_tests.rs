@@ -142,8 +142,10 @@ pub fn run_interruptibly(
     step: Step<'_>,
 ) -> Result<Vec<CaseOutcome>, CasesError> {
     let mut outcomes = Vec::new();
-    let data =
-        registry.with_derived_tables(registry.catalog(), CompiledCatalog::from(registry.catalog().clone()));
+    let data = crate::schema_change::derived::with_derived_tables(
+        registry.catalog(),
+        CompiledCatalog::from(registry.catalog().clone()),
+    );
     for (file, text) in pack.files.iter().filter(|(name, _)| name.ends_with(TEST_SUFFIX)) {
         let file_error = |reason: String| CasesError { file: file.clone(), reason };
         let CaseFile { cases } =

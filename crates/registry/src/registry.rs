@@ -51,6 +51,9 @@ pub type ProcedureId = u16;
 pub enum RegistryError {
     #[error("schema {schema}: {error}")]
     Ddl { schema: String, error: DdlError },
+    /// A CHECK constraint or a default is invalid.
+    #[error("schema {schema}: {reason}")]
+    Constraint { schema: String, reason: String },
     #[error("procedure {procedure} references unknown table {table}")]
     UnknownTable { procedure: String, table: String },
     #[error("duplicate procedure name {0}")]
@@ -219,7 +222,6 @@ pub struct Registry {
     /// Warnings from compiling the stored packs.
     pack_warnings: Vec<String>,
     lacks_compiled_schemas: bool,
-    pub(crate) defers_derived_tables: Arc<std::sync::atomic::AtomicBool>,
 }
 
 impl Registry {
@@ -274,7 +276,6 @@ impl Registry {
             warnings: Vec::new(),
             pack_warnings: Vec::new(),
             lacks_compiled_schemas: false,
-            defers_derived_tables: Arc::default(),
         }
     }
 
@@ -312,8 +313,11 @@ impl Registry {
             .extend(&mut catalog)
             .map_err(|(file, error)| RegistryError::Ddl { schema: file.to_string(), error })?;
         self.warnings.extend(warnings.iter().map(|(file, warning)| format!("schema {file}, {warning}")));
-        let ignored = crate::checks::remove_invalid(&mut catalog.tables[usize::from(first)..]);
-        self.warnings.extend(ignored.iter().map(|warning| format!("schema {name}: {warning}")));
+        if let Some(reason) =
+            tollgate_procedures::sql::constraints::broken_by_change(&self.declared, &catalog)
+        {
+            return Err(RegistryError::Constraint { schema: name.to_string(), reason });
+        }
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {
             return Err(RegistryError::Reserved { schema: name.to_string(), table: table.name.clone() });
@@ -481,7 +485,6 @@ impl Registry {
         next.factories = self.factories.clone();
         (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
         (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
-        next.defers_derived_tables = self.defers_derived_tables.clone();
         next.lacks_compiled_schemas = self.lacks_compiled_schemas;
         next
     }

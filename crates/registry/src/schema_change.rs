@@ -3,7 +3,7 @@
 //! A change comes from DDL, a pack deployment or the schema files at startup. The last applied declarations
 //! are stored in a system table, so a restart applies only those that have changed.
 
-mod derived;
+pub(crate) mod derived;
 mod start;
 mod topic_owners;
 
@@ -210,7 +210,7 @@ impl SchemaChange {
         declared: Option<Declarations>,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let after = registry.with_derived_tables(&before, Arc::new(after).into());
+        let after = derived::with_derived_tables(&before, Arc::new(after).into());
         registry.check(&after)?;
         if let Some(error) = constraints::broken_by_change(&before, &after) {
             return Err(RegistryError::Sql(error).into());
@@ -221,7 +221,7 @@ impl SchemaChange {
         }
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;
         path_conflicts::check(&before, &after)?;
-        let rules = NewRules::new(&before, &after, registry.is_upgrading());
+        let rules = NewRules::new(&before, &after);
         if rules.ddl.len() > ddl::DDL_BYTES_MAX {
             let message = format!("the schema and rules would total {} bytes", rules.ddl.len());
             let message = format!("{message}; the limit is {}", ddl::DDL_BYTES_MAX);
@@ -371,7 +371,7 @@ impl Task for SchemaChange {
                 .iter()
                 .try_for_each(|topic| logs::discard_topic_records(store, *topic, self.now_us))?;
         }
-        lists::deploy(stores, &self.rules.lists, self.rules.is_upgrading, self.now_us)?;
+        lists::deploy(stores, &self.rules.lists, self.now_us)?;
         backfill::schedule(stores, &self.before)?;
         Ok(vec![0])
     }
@@ -410,8 +410,6 @@ impl Task for PreparationStep {
 #[derive(Default)]
 struct NewRules {
     lists: Vec<ListUse>,
-    /// Whether a cluster member runs an earlier release.
-    is_upgrading: bool,
     /// The new rulesets, with their pack names.
     rulesets: Vec<(String, Ruleset)>,
     deployments: Vec<Deployment>,
@@ -420,7 +418,7 @@ struct NewRules {
 }
 
 impl NewRules {
-    fn new(before: &Catalog, after: &Catalog, is_upgrading: bool) -> NewRules {
+    fn new(before: &Catalog, after: &Catalog) -> NewRules {
         let new: Vec<&PackDef> =
             after.packs.iter().filter(|pack| !pack_schema::has_pack(before, pack)).collect();
         if new.is_empty() {
@@ -429,13 +427,7 @@ impl NewRules {
         let deployments: Vec<_> =
             new.iter().map(|pack| Deployment::new(pack, DeploymentKind::Deployment)).collect();
         let rulesets = deployments.iter().map(|entry| (entry.pack.clone(), Ruleset(entry.ruleset))).collect();
-        NewRules {
-            lists: tollgate_rules::lists_of(after),
-            is_upgrading,
-            rulesets,
-            deployments,
-            ddl: ddl::render(after),
-        }
+        NewRules { lists: tollgate_rules::lists_of(after), rulesets, deployments, ddl: ddl::render(after) }
     }
 
     /// Writes the deployments and rulesets to partition 0.

@@ -75,8 +75,7 @@ impl Database {
         };
         let mut stores: Vec<Store> = (0..PARTITIONS).map(store).collect();
         let declared = tollgate_rules::lists_of(&catalog);
-        lists::deploy(&mut Vec::from_iter(&mut stores), &declared, false, INITIAL_TIME_US)
-            .expect("new lists");
+        lists::deploy(&mut Vec::from_iter(&mut stores), &declared, INITIAL_TIME_US).expect("new lists");
         for store in &mut stores {
             store.release_to(store.mark());
             store.take_effects();

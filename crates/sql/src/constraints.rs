@@ -47,11 +47,6 @@ pub fn compile(definition: &TableDef, table: TableId) -> Arc<dyn RowValidator> {
     })
 }
 
-/// Returns the reason that a CHECK constraint cannot be planned, if any.
-pub fn check_error(table: &TableDef, check: &CheckDef) -> Option<String> {
-    plan_check(table, &check.sql, &PlanBudget::default()).err().map(|error| error.message)
-}
-
 /// Describes the first invalid CHECK constraint or default in the tables that a schema change modifies.
 pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<SqlError> {
     let budget = PlanBudget::default();

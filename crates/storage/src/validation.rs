@@ -96,7 +96,7 @@ impl Store {
 
     /// Checks that the rows of a table, in memory and on disk, satisfy the constraints of its new definition.
     /// `now_us` is the value of new columns with `DEFAULT NOW`.
-    pub fn validate_table(&self, id: TableId, new: &TableDef, now_us: i64) -> Result<(), CatalogChangeError> {
+    fn validate_table(&self, id: TableId, new: &TableDef, now_us: i64) -> Result<(), CatalogChangeError> {
         let old = self.catalog.table(id);
         let is_needed = matches!(old.kind, TableKind::Table(_))
             && needs_validation(old, new)

@@ -27,7 +27,7 @@ use tollgate_engine::partition::{Partition, PositionedSnapshot};
 use tollgate_node::runtime::disk_tier;
 use tollgate_procedures::builtin::tables::{TollgateGroupsRef, TollgateSessionsRef};
 use tollgate_registry::stored_models;
-use tollgate_rules::{CompiledCatalog, runtime::shared_lists};
+use tollgate_rules::CompiledCatalog;
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId},
     derived::BACKFILLS,
@@ -113,9 +113,6 @@ impl Repartition {
         mover.totals()?;
         mover.streams()?;
         mover.topics()?;
-        if catalog.find("TOLLGATE_LISTS").is_some() {
-            shared_lists::stop_copying(&mut mover.targets[0])?;
-        }
         let warnings = mover.warnings.iter().map(|(what, count)| format!("{what}: {count}"));
         Ok((mover.targets, warnings.collect()))
     }

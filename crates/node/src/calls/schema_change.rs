@@ -649,10 +649,7 @@ impl Task for StartupTask {
             return Ok(vec![0]);
         }
         let given_us = self.given_us.unwrap_or(CONFIGURED_AT_START);
-        let (all, now_us) = (Vec::from_iter(stores.iter().map(|store| &**store)), clock::wall_us());
-        let (schemas, postponed) = SchemaChange::applicable_schemas(&self.registry, &all, now_us);
-        postponed.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let change = SchemaChange::by_declared(&self.registry, &schemas, stores[0], given_us, now_us);
+        let change = SchemaChange::by_schemas(&self.registry, stores[0], given_us, clock::wall_us());
         if let Some(mut change) = change.map_err(|error| Abort::Row(error.to_string()))? {
             let before = stores[0].catalog().clone();
             change.run(stores)?;

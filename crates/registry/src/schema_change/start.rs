@@ -4,7 +4,7 @@
 //! preserved unless the files also change the same object.
 
 use super::{SchemaChange, SchemaChangeError, TopicTransfer, stored_declarations};
-use crate::{checks, registry::Registry, stored_models};
+use crate::{registry::Registry, stored_models};
 use std::{cell::LazyCell, collections::BTreeSet, sync::Arc};
 use tollgate_rules::{
     CompiledCatalog,
@@ -51,25 +51,7 @@ impl SchemaChange {
         configured_us: i64,
         now_us: i64,
     ) -> Result<Option<SchemaChange>, SchemaChangeError> {
-        SchemaChange::by_declared(registry, registry.declared(), store, configured_us, now_us)
-    }
-
-    /// Returns the registry's declarations without the CHECK constraints that cannot be added to `stores`
-    /// yet, and a warning for each. They are tried again at the next start.
-    pub fn applicable_schemas(registry: &Registry, stores: &[&Store], now_us: i64) -> (Catalog, Vec<String>) {
-        let (mut schemas, last) = (Catalog::clone(registry.declared()), stored_declarations(stores[0]));
-        let warnings = checks::postpone(&mut schemas, &last, stores, registry.is_upgrading(), now_us);
-        (schemas, warnings)
-    }
-
-    /// Plans like [`SchemaChange::by_schemas`], given the result of [`SchemaChange::applicable_schemas`].
-    pub fn by_declared(
-        registry: &Registry,
-        schemas: &Catalog,
-        store: &Store,
-        configured_us: i64,
-        now_us: i64,
-    ) -> Result<Option<SchemaChange>, SchemaChangeError> {
+        let schemas = registry.declared();
         let mut declared = ddl::declarations(schemas);
         let last = stored_declarations(store);
         if registry.lacks_compiled_schemas() {

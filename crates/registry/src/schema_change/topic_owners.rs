@@ -88,7 +88,7 @@ impl<'a> TopicTransfer<'a> {
         pack_schema::drop_unused_topics(before, after);
         let [earlier, from_files, next] = topics_of_packs([before, declared, after]);
         let mut owners = by_topic(&before.packs, earlier.iter().map(PackTopics::owned));
-        // In data from older releases, two packs may claim a topic. The pack whose policy uses it wins.
+        // If two packs claim a topic, the pack whose policy uses it wins.
         owners.extend(by_topic(&before.packs, earlier.iter().map(|topics| &topics.policy_topics)));
         let declarers = by_topic(&declared.packs, from_files.iter().map(|it| &it.declared));
         let next_versions = after.packs.iter().zip(&next);

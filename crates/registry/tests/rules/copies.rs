@@ -1,4 +1,4 @@
-//! Entity copies and decision ID tables, compared with a database that has none.
+//! Entity copies and decision ID tables, compared with a database that does not use them.
 
 use super::operations::Harness;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
@@ -37,6 +37,12 @@ fn pack(primary_key: &str, reads_device: bool) -> PackDef {
         action = 'REVIEW'"#;
     let policy = format!("{policy}{}", if reads_device { rule } else { "" });
     PackDef { name: "p".into(), files: vec![("pay.toml".into(), policy), ("schema.sql".into(), schema)] }
+}
+
+/// Returns a database that lacks the derived tables until its first schema change.
+fn without_copies() -> Database {
+    let registry = Registry::new().pack(&pack("", true)).unwrap();
+    Database::new(registry.bind(registry.catalog().clone()))
 }
 
 fn derived_tables(database: &Database) -> Vec<String> {
@@ -95,18 +101,19 @@ fn copies_match_source_and_preserve_answers() {
     // An index on a keyed table orders ties by physical position, which is unspecified once rows move.
     for (primary_key, moves_rows) in [("", true), (", PRIMARY KEY (card, id)", false)] {
         let mut both = [false, true].map(|_| Harness::new(&pack(primary_key, false)));
-        both[1].0.registry().defer_derived_tables(true);
         let mut steps = 0;
         for seed in 0..700 {
             if seed == 200 {
                 both.iter_mut().for_each(|harness| harness.deploy(&pack(primary_key, true)));
             }
+            // The second database never finishes its backfill, so its rules read the source table.
             steps += usize::from(backfill(&mut both[0].0, 2));
             let [actual, expected] = both.each_mut().map(|it| random_call(&mut it.0, seed, moves_rows));
             assert_eq!(actual, expected, "call {seed}");
         }
         assert!((50..400).contains(&steps), "{steps} backfill steps");
-        assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 0]);
+        assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 3]);
+        assert!(backfill(&mut both[1].0, 1));
         (700..800).for_each(|seed| drop(random_call(&mut both[0].0, seed, true)));
         assert_copies_match(&both[0].0);
     }
@@ -114,9 +121,7 @@ fn copies_match_source_and_preserve_answers() {
 
 #[test]
 fn order_is_preserved_for_any_number_of_equal_timestamps() {
-    let mut both = [false, true].map(|_| Harness::new(&pack("", false)));
-    both[1].0.registry().defer_derived_tables(true);
-    both.iter_mut().for_each(|harness| harness.deploy(&pack("", true)));
+    let mut both = [Harness::new(&pack("", true)), Harness(without_copies())];
     for id in 0..270 {
         let event = (id * 7 % 50, id, "a", 1, Value::Timestamp(both[0].0.now_us));
         let [actual, expected] = both.each_mut().map(|it| it.0.call("pay", event.clone()).unwrap());
@@ -154,9 +159,8 @@ fn copies_follow_schema_changes_and_erasure() {
 }
 
 #[test]
-fn calls_lock_few_partitions_once_an_upgrade_has_built_the_copies() {
-    let registry = Registry::new().pack(&pack("", true)).unwrap();
-    let database = &mut Database::new(registry.bind(registry.catalog().clone()));
+fn calls_lock_few_partitions_once_the_copies_are_built() {
+    let database = &mut without_copies();
     // The card and the shop have the same key, so at most three of the four partitions are involved.
     let locked = |database: &mut Database, id: i64| {
         database.call("pay", (1, id, "a", 1, Value::Timestamp(database.now_us))).unwrap();
@@ -165,9 +169,7 @@ fn calls_lock_few_partitions_once_an_upgrade_has_built_the_copies() {
         by_decision.max(database.last_held().len())
     };
     assert_eq!(locked(database, 0), 4);
-    assert!(database.registry().lacks_derived_tables());
-    database.change(SchemaChange::by_derived_tables(database.registry(), database.now_us).unwrap());
-    assert!(!database.registry().lacks_derived_tables());
+    alter(database, "CREATE TABLE other (id INTEGER)");
     assert_eq!(locked(database, 1), 4);
     while backfill(database, 100) {}
     assert!((2..10).all(|id| locked(database, id) <= 3));

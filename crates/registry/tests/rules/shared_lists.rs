@@ -1,8 +1,7 @@
-//! Lists that are stored once, and the copies that earlier releases need.
+//! Lists that are stored once per node.
 
 use super::operations::{Harness, wallet_with};
-use tollgate_registry::{Registry, testing::Database};
-use tollgate_rules::runtime::{shared_lists::ListCopiesDrop, timers::TimersFire};
+use tollgate_rules::runtime::timers::TimersFire;
 
 fn rows(harness: &Harness) -> Vec<usize> {
     let table = harness.0.catalog().find("TOLLGATE_LISTS").unwrap();
@@ -10,8 +9,9 @@ fn rows(harness: &Harness) -> Vec<usize> {
 }
 
 /// Lists one device through the API and one through a rule, and checks that all wallets see both.
-fn list_devices(harness: &mut Harness, round: u32) {
-    let (manual, crowded) = (format!("manual{round}"), format!("crowded{round}"));
+fn list_devices(harness: &mut Harness) {
+    let manual = "manual".to_string();
+    let crowded = "crowded".to_string();
     let spend = |harness: &mut Harness, wallet: u32, device: &str| {
         harness.spend(&format!("w{wallet}"), &format!("{wallet}{device}"), 1, device)
     };
@@ -26,21 +26,6 @@ fn list_devices(harness: &mut Harness, round: u32) {
 #[test]
 fn lists_are_stored_in_one_partition() {
     let mut harness = Harness::new(&wallet_with(&[]));
-    list_devices(&mut harness, 0);
+    list_devices(&mut harness);
     assert_eq!(rows(&harness), [5, 0, 0, 0]);
-}
-
-#[test]
-fn copies_are_maintained_until_the_upgrade_ends() {
-    let mut harness = Harness(Database::new(Registry::new()));
-    harness.0.registry().defer_derived_tables(true);
-    harness.deploy(&wallet_with(&[]));
-    list_devices(&mut harness, 0);
-    assert_eq!(rows(&harness), [5; 4]);
-    let step = ListCopiesDrop { rows_max: 2 };
-    assert!(harness.0.call_system(&step).unwrap());
-    list_devices(&mut harness, 1);
-    assert_eq!(rows(&harness), [7, 3, 5, 5]);
-    while harness.0.call_system(&step).unwrap() {}
-    assert_eq!(rows(&harness), [7, 0, 0, 0]);
 }

@@ -244,7 +244,8 @@ impl Deployment {
 
     /// Returns the terms of a proposal.
     fn terms(&self) -> Option<DeploymentTerms> {
-        serde_json::from_str(self.guards.as_deref().filter(|_| self.kind == DeploymentKind::Proposal)?).ok()
+        let read = || self.guards.as_deref().and_then(|text| serde_json::from_str(text).ok());
+        (self.kind == DeploymentKind::Proposal).then(|| read().unwrap_or_default())
     }
 
     fn endorsement(&self) -> Option<Endorsement> {

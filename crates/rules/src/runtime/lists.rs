@@ -50,12 +50,9 @@ pub(crate) fn add_for_decision(
     if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
     }
-    let count = partitions.count();
     archive_entry(&mut partitions.at(0), row.list, row.entry, false)?;
     let author = format!("{BY_DECISION}{}", hex(id));
-    for partition in 0..shared_lists::copies(partitions.store(0), count) {
-        partitions.at(partition).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
-    }
+    partitions.at(0).tollgate_lists().upsert(TollgateLists { author: Some(&author), ..row })?;
     partitions.publish_lists();
     Ok(true)
 }
@@ -163,28 +160,17 @@ system_call! {
 pub(crate) fn procedures() -> Vec<Procedure> {
     vec![
         Procedure::system_multi(change),
-        Procedure::system_multi(shared_lists::drop_copies),
         Procedure::system(read).read_only(),
         Procedure::system(names).read_only(),
     ]
 }
 
-/// Creates the missing lists in a database. `stores` must hold all partitions. `is_upgrading` is whether a
-/// cluster member runs an earlier release.
-pub fn deploy(
-    stores: &mut [&mut Store],
-    lists: &[ListUse],
-    is_upgrading: bool,
-    now_us: i64,
-) -> Result<(), Abort> {
+/// Creates the missing lists in a database. `stores` must hold all partitions.
+pub fn deploy(stores: &mut [&mut Store], lists: &[ListUse], now_us: i64) -> Result<(), Abort> {
     if lists.is_empty() {
         return Ok(());
     }
-    if !is_upgrading {
-        shared_lists::stop_copying(stores[0])?;
-    }
-    let copies = shared_lists::copies(stores[0], stores.len());
-    stores[..copies].iter_mut().try_for_each(|store| create_missing(store, lists, now_us))?;
+    create_missing(stores[0], lists, now_us)?;
     shared_lists::publish(stores);
     Ok(())
 }
@@ -224,24 +210,21 @@ pub fn change(tx: &mut MultiTx<'_>, call: ListChange) -> Result<i64, Abort> {
     let now_us = tx.now_us();
     put.iter().try_for_each(|put| archive_entry(&mut tx.partition(0), &list, &put.entry, false))?;
     remove.iter().try_for_each(|entry| archive_entry(&mut tx.partition(0), &list, entry, true))?;
+
+    let mut tx = tx.partition(0);
     let mut removed = 0;
-    let count = tx.partitions();
-    for partition in 0..shared_lists::copies(tx.stores()[0], count) {
-        let mut tx = tx.partition(partition);
-        removed = 0;
-        for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
-            removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
-        }
-        for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
-            tx.tollgate_lists().upsert(TollgateLists {
-                list: &list,
-                entry: &entry.entry,
-                until: entry.until_us,
-                reason: entry.reason.as_deref(),
-                author: entry.author.as_deref(),
-                at: now_us,
-            })?;
-        }
+    for entry in remove.iter().filter(|entry| *entry != LIST_MARKER) {
+        removed += i64::from(tx.tollgate_lists().delete(&list, entry)?);
+    }
+    for entry in put.iter().filter(|entry| entry.entry != LIST_MARKER) {
+        tx.tollgate_lists().upsert(TollgateLists {
+            list: &list,
+            entry: &entry.entry,
+            until: entry.until_us,
+            reason: entry.reason.as_deref(),
+            author: entry.author.as_deref(),
+            at: now_us,
+        })?;
     }
     Ok(removed)
 }

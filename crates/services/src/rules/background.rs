@@ -7,13 +7,9 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tollgate_engine::failure::FailureKind;
 use tollgate_node::calls::{CallError, models, system};
-use tollgate_registry::schema_change::SchemaChange;
 use tollgate_rules::{
     Policy, PolicyName,
-    runtime::{
-        backfill::BackfillStep, guards::GuardMonitor, schedules::ScheduleRecord,
-        shared_lists::ListCopiesDrop, timers::TimerPace,
-    },
+    runtime::{backfill::BackfillStep, guards::GuardMonitor, schedules::ScheduleRecord, timers::TimerPace},
 };
 use tollgate_schema::derived::BACKFILLS;
 use tollgate_sys::clock;
@@ -39,7 +35,6 @@ pub async fn run(service: Arc<RulesService>) {
             () = run_schedules(&service) => {}
             () = build_derived_tables(&service) => {}
             () = super::case_backfill::run(&service) => {}
-            () = drop_list_copies(&service) => {}
             () = super::indexing::run(&service) => {}
             () = expire_models(&service) => {}
         }
@@ -107,12 +102,8 @@ async fn fire_timers(service: &RulesService) {
     }
 }
 
-/// Creates the derived tables that an earlier release did not, and backfills all new ones.
+/// Backfills the derived tables that schema changes create.
 async fn build_derived_tables(service: &RulesService) {
-    while service.change_control.require_upgrade_complete().is_err() {
-        sleep(SCHEDULE_TICK).await;
-    }
-    service.router.registry().defer_derived_tables(false);
     loop {
         let next_change = service.schema_changes.next_change();
         while service.router.is_refusing() {
@@ -120,9 +111,7 @@ async fn build_derived_tables(service: &RulesService) {
         }
         match backfill(service).await {
             Ok(()) => next_change.await,
-            Err(error) if error.downcast_ref().is_some_and(CallError::is_temporary) => {
-                sleep(SCHEDULE_TICK).await
-            }
+            Err(error) if error.is_temporary() => sleep(SCHEDULE_TICK).await,
             Err(error) => {
                 tracing::warn!("cannot build entity copies; will retry: {error}");
                 sleep(RETRY_DELAY).await;
@@ -131,13 +120,7 @@ async fn build_derived_tables(service: &RulesService) {
     }
 }
 
-async fn backfill(service: &RulesService) -> anyhow::Result<()> {
-    let registry = service.router.registry();
-    if tokio::task::spawn_blocking(move || registry.lacks_derived_tables()).await? {
-        let plan =
-            |registry: &_, now_us| Ok((SchemaChange::by_derived_tables(registry, now_us)?, Vec::new()));
-        service.schema_changes.apply_plan(plan).await?;
-    }
+async fn backfill(service: &RulesService) -> Result<(), CallError> {
     let step = || system::call_on_executor(&service.router, None, BackfillStep { rows: BACKFILL_ROWS });
     if service.router.registry().catalog().find(BACKFILLS).is_none() || !step().await? {
         return Ok(());
@@ -151,25 +134,6 @@ async fn backfill(service: &RulesService) -> anyhow::Result<()> {
         }
         // Leave at least half of the time to clients.
         sleep(started.elapsed().min(SCHEDULE_TICK)).await;
-    }
-}
-
-/// Deletes the copies of the lists that earlier releases stored in every partition. Never returns.
-async fn drop_list_copies(service: &RulesService) {
-    wait_for_policies(service, |policy| !policy.sources.lists.is_empty()).await;
-    while service.change_control.require_upgrade_complete().is_err() {
-        sleep(SCHEDULE_TICK).await;
-    }
-    loop {
-        let (started, step) = (clock::now(), ListCopiesDrop { rows_max: BACKFILL_ROWS });
-        match system::call_on_executor(&service.router, None, step).await {
-            Ok(true) => sleep(started.elapsed().min(SCHEDULE_TICK)).await,
-            Ok(false) => std::future::pending().await,
-            Err(error) => {
-                tracing::debug!(%error, "cannot delete obsolete copies of lists; will retry");
-                sleep(RETRY_DELAY).await;
-            }
-        }
     }
 }
 

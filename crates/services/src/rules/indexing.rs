@@ -26,10 +26,6 @@ const STEPS_MAX: u64 = 16;
 
 /// Keeps the index up to date. Never returns.
 pub(super) async fn run(service: &RulesService) {
-    // A leader of an earlier release would not record label changes and imports.
-    while service.change_control.require_upgrade_complete().is_err() {
-        sleep(RETRY_DELAY).await;
-    }
     let all = Vec::from_iter(0..service.router.ring().partitions());
     let (mut registry, mut behind) = (service.router.registry(), Vec::new());
     // The first round is due at once, because the previous leader may have left a backlog.
