@@ -58,7 +58,7 @@ fn open_cases(server: &Server) -> Vec<String> {
             json!({ "id": id.to_string(), "email": email, "amount": amount, "currency": currency }),
         );
     }
-    wait::until(|| (get(server, "cases")["partial"] == false).then_some(())).expect("the backfill ends");
+    assert_eq!(get(server, "cases")["partial"], false);
     let page = get(server, "cases");
     let column = |name| {
         Json::from_iter(

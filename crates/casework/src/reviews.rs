@@ -16,6 +16,7 @@ use tollgate_procedures::{
 use tollgate_rules::{
     model::{DecisionId, Policies, Policy, PolicyName, ReviewState, clip, hex, iso, parse_id},
     runtime::{
+        cases::Case,
         decision_ids, labels, notifications,
         system_tables::{IndexKey, Partitions, id_of},
     },
@@ -161,7 +162,7 @@ impl<'a, 's> Queue<'a, 's> {
             }
             _ => {}
         }
-        let case = cases::case_of(self.policy, tx, partition, &id)?;
+        let case = Case::of_review(tx, &id);
         let case = &mut case.ok_or_else(|| Abort::user("review has expired"))?;
         let assignee = (call.state == ReviewState::Claimed).then_some(&*call.reviewer);
         match verdict {

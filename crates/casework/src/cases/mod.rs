@@ -1,11 +1,8 @@
 //! The assignment of cases and their verdicts. See [`tollgate_rules::runtime::cases`] for their storage.
 
-mod backfill;
 mod queue;
 mod responses;
 
-pub(crate) use backfill::case_of;
-pub use backfill::{BackfillPosition, CasesBackfill};
 pub use queue::{CaseCursor, CaseFilter, CasesList};
 pub use responses::{
     CaseDetail, CasePage, CaseQueue, CaseSort, CaseStatus, CaseSummary, PersonalFields, VerdictEffect,
@@ -76,7 +73,6 @@ pub(crate) fn procedures(policies: &Policies) -> Vec<Procedure> {
         with_policies(policies, assign),
         with_policies(policies, take_next),
         with_policies(policies, close),
-        with_policies(policies, backfill::step).bounded(),
         with_footprint(policies, comments::list, |_, _, call| call.subject.footprint()).read_only(),
         with_footprint(policies, comments::add, |_, _, call| call.subject.footprint()),
         with_footprint(policies, comments::delete, |_, _, call| call.subject.footprint()),
@@ -115,7 +111,6 @@ fn get(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseGet) -> Result<Optio
 fn assign(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseAssign) -> Result<Option<CaseSummary>, Abort> {
     let Some((policy, partition, mut case)) = find(policies, tx, &call.id) else { return Ok(None) };
     let tx = &mut tx.partition(partition);
-    backfill::reconcile(policy, tx, &mut case)?;
     if case.closed_us.is_some() {
         return Err(Abort::user("case is closed, so its assignee cannot change"));
     }
@@ -171,7 +166,6 @@ fn take_next(
 fn close(policies: &Policies, tx: &mut MultiTx<'_>, call: CaseClose) -> Result<Option<VerdictEffect>, Abort> {
     let Some((policy, partition, mut case)) = find(policies, tx, &call.id) else { return Ok(None) };
     let verdict = Verdict::new(policy, &call.verdict, &call.author, call.note.as_deref())?;
-    backfill::reconcile(policy, &mut tx.partition(partition), &mut case)?;
     if !(1..=case.revision).contains(&call.revision) {
         let revision = call.revision;
         return Err(Abort::user(format!(

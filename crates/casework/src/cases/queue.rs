@@ -3,7 +3,7 @@
 //! Each index is ordered within a *group*: the cases of one partition, queue, status and assignee. A page
 //! merges the heads of the matching groups, so its cost does not depend on the number of cases.
 
-use super::{CasePage, CaseQueue, CaseSort, CaseStatus, CaseSummary, backfill, queues};
+use super::{CasePage, CaseQueue, CaseSort, CaseStatus, CaseSummary, queues};
 use std::{cmp::Reverse, collections::BinaryHeap, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
@@ -257,8 +257,7 @@ pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: CasesList) -
         total,
         sort: call.sort,
         next_cursor: page.last().filter(|_| entries.len() > limit).map(|last| last.0.encode(call.sort)),
-        partial: is_partial
-            || queues(policies).any(|it| call.filter.includes(it) && backfill::is_needed(it, &stores)),
+        partial: is_partial,
         queues: queues(policies).map(|policy| count(policy, &groups, now_us)).collect(),
     })
 }

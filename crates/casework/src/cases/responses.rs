@@ -155,8 +155,7 @@ pub struct CasePage {
     pub sort: CaseSort,
     /// The `cursor` parameter for the next page, or null if this is the last page.
     pub next_cursor: Option<String>,
-    /// Whether cases may be missing, because the reviews of an earlier release have not all been grouped yet,
-    /// or because more than 1,000 cases match `customer`.
+    /// Whether cases may be missing, because more than 1,000 cases match `customer`.
     pub partial: bool,
     /// All queues, regardless of the filters.
     pub queues: Vec<CaseQueue>,

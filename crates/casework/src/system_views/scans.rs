@@ -111,8 +111,6 @@ pub(super) fn reviews(
         let decision = Decision::read(viewer, partitions, home, row.row())?;
         let case_id = |row: RowCow<'_>| hex(&id_of(TollgateCaseReviewsRef::from(row.row()).case_id()));
         let column = |name: &str| match name {
-            // The leader of this replica may run an earlier release.
-            "case_id" if viewer.table(TollgateCaseReviews::ID) == TableId::MAX => Datum::Null,
             "case_id" => related(TollgateCaseReviews::ID).map(case_id).into(),
             "status" => ["open", "claimed", "closed"].get(review.state() as usize).copied().into(),
             "reviewer" => review.reviewer().into(),

@@ -158,43 +158,14 @@ fn a_verdict_covers_only_the_reviews_that_were_read() {
 }
 
 #[test]
-fn backfill_groups_old_reviews_and_repairs_changes_by_an_old_leader() {
+fn full_case_continues_in_a_new_one() {
     let mut harness = harness();
-    let tables = SystemTables::new(&harness.0.catalog());
     for number in 0..233 {
         harness.spend(["x", "y", "z"].get(number).unwrap_or(&"w"), &number.to_string(), 1, "d");
     }
-    let sizes = |harness: &mut Harness| Vec::from_iter(open_cases(harness).iter().map(|it| it.pending_count));
-    assert_eq!(sizes(&mut harness), [100, 100, 30, 1, 1, 1]);
-    for case in open_cases(&mut harness) {
-        for review in harness.0.call_system(&CaseGet { id: case.id }).unwrap().unwrap().reviews {
-            let (id, mut home) = (parse_id(&review.id).unwrap(), harness.0.partition_of(&*case.customer));
-            let tx = &mut tables.tx(home.store_mut(), 1);
-            match &*case.customer {
-                "w" => cases::remove_review(&tables, tx, &id).unwrap(),
-                "x" => _ = tx.tollgate_reviews().delete(&id).unwrap(),
-                other => {
-                    let changed = tx.tollgate_reviews().update(&id, |row| {
-                        row.set_reviewer(Some("ann"));
-                        row.set_state(
-                            if other == "y" { ReviewState::Closed } else { ReviewState::Claimed } as i8
-                        );
-                        row.set_verdict((other == "y").then_some("fraud"));
-                    });
-                    changed.unwrap();
-                }
-            }
-        }
-    }
-    let first = CasesList { filter: CaseFilter::default(), sort: CaseSort::Age, cursor: None, limit: 1 };
-    let (mut next, mut steps) = (Some(BackfillPosition::default()), 0);
-    while let Some(position) = next {
-        assert!(harness.0.call_system(&first).unwrap().partial);
-        next = harness.0.call_system(&CasesBackfill { queue: "wallet.spends".into(), position }).unwrap();
-        steps += 1;
-    }
-    assert!(steps > 1 && !harness.0.call_system(&first).unwrap().partial);
-    assert_eq!(sizes(&mut harness), [100, 100, 30, 1]);
+
+    let sizes = Vec::from_iter(open_cases(&mut harness).iter().map(|case| case.pending_count));
+    assert_eq!(sizes, [100, 100, 30, 1, 1, 1]);
     check(&mut harness);
     let filter = CaseFilter { customer: Some("w".into()), ..CaseFilter::default() };
     assert_eq!(list(&mut harness, &filter, CaseSort::Amount).len(), 3);

@@ -241,15 +241,14 @@ fn claim(tx: &mut Tx<'_>, id: &DecisionId, reviewer: Option<&str>) -> Result<(),
     Ok(())
 }
 
-/// Adds a pending review to its customer's open case, or to a new one. `reviewer` is the user who has already
-/// claimed the review. The decision's event must have the policy's column layout.
-pub fn add_review(
+/// Adds a pending review to its customer's open case, or to a new one. The decision's event must have the
+/// policy's column layout.
+pub(super) fn add_review(
     policy: &Policy,
     (tx, partition): (&mut Tx<'_>, usize),
     id: &DecisionId,
     decision: &StoredDecision<'_>,
-    reviewer: Option<&str>,
-) -> Result<Case, Abort> {
+) -> Result<(), Abort> {
     let (tables, event) = (&policy.sources.system_tables, &policy.event);
     // An ID can be reused after its decision has expired, which may be before its review has.
     remove_review(tables, tx, id)?;
@@ -259,10 +258,8 @@ pub fn add_review(
     let key = key.text(currency.as_deref().unwrap_or_default());
     // Events without a key, or with a truncated one, may belong to different customers.
     let is_identified = !customer.is_empty() && clip(&customer) == customer;
-    let open = (key.all(tx.store(), tables.table_id(TollgateCases::ID), CUSTOMER_INDEX))
-        .take_while(|_| is_identified)
-        .map(Case::from)
-        .find(|case| reviewer.is_none() || case.assignee.is_none() || case.assignee.as_deref() == reviewer);
+    let first = key.all(tx.store(), tables.table_id(TollgateCases::ID), CUSTOMER_INDEX).next();
+    let open = first.filter(|_| is_identified).map(Case::from);
     let mut case = open.unwrap_or_else(|| Case {
         id: decision_id(&hex(id), &format!("{partition} {}", decision.decided_us)),
         policy: policy.id.full_name.clone(),
@@ -287,13 +284,9 @@ pub fn add_review(
             case.rules.extend([&**rule, "\n"]);
         }
     }
-    match reviewer {
-        Some(_) => case.assign(tx, reviewer)?,
-        None => claim(tx, id, case.assignee.as_deref())?,
-    }
+    claim(tx, id, case.assignee.as_deref())?;
     tx.tollgate_case_reviews().upsert(TollgateCaseReviews { id, case_id: &case.id })?;
-    case.save(tables, tx)?;
-    Ok(case)
+    case.save(tables, tx)
 }
 
 /// Removes a review from its case, if it has one. This can be repeated after a failed disk read.
@@ -315,7 +308,7 @@ pub fn before_delete<'r>(
 ) -> Result<(), Abort> {
     let (catalog, mut rows) = (store.catalog(), rows.into_iter().peekable());
     let has_reviews = rows.peek().is_some() && catalog.table(table).name == "TOLLGATE_REVIEWS";
-    if !has_reviews || catalog.find("TOLLGATE_CASES").is_none() {
+    if !has_reviews {
         return Ok(());
     }
     let tables = SystemTables::new(catalog);

@@ -74,5 +74,5 @@ pub(crate) fn queue_review(
         note: None,
         expires: retention::expiry_us(policy, decision),
     })?;
-    cases::add_review(policy, (tx, partition), id, decision, None).map(drop)
+    cases::add_review(policy, (tx, partition), id, decision)
 }

@@ -34,7 +34,6 @@ pub async fn run(service: Arc<RulesService>) {
             () = watch_guards(&service) => {}
             () = run_schedules(&service) => {}
             () = build_derived_tables(&service) => {}
-            () = super::case_backfill::run(&service) => {}
             () = super::indexing::run(&service) => {}
             () = expire_models(&service) => {}
         }

@@ -3,7 +3,6 @@
 //! module is independent of wire protocols.
 
 pub mod background;
-mod case_backfill;
 pub mod conflict;
 pub mod deployment;
 mod indexing;

@@ -57,12 +57,7 @@ export function QueueList({ id, queue, list, counts, urlOf, isClosed }) {
   };
   const isFiltered = params.show || params.assignee || params.customer || params.cursor;
   const page = ({ total, partial, next_cursor }) => html`
-    ${
-      partial &&
-      html`<${Notice} tone="warning">
-      ${params.customer ? "This customer may have more cases." : "Earlier reviews are still being grouped."}
-    <//>`
-    }
+    ${partial && html`<${Notice} tone="warning">This customer may have more cases.<//>`}
     ${
       selectable.length > 0 &&
       html`<${BulkBar} ...${{ queue, selectable, selected }}
