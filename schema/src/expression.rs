@@ -11,7 +11,7 @@ pub mod time_window;
 
 pub use calendar::DatePart;
 pub use cost::check_row_cost;
-pub use evaluate::{ExpressionError, RowContext, Semantics};
+pub use evaluate::{ExpressionError, RowContext};
 
 use crate::{
     catalog::{CompareOp, TimeUnit},

@@ -3,7 +3,6 @@
 use crate::key::{self, encode_fixed};
 use tollgate_schema::{
     catalog::{TableDef, UniqueExpressions},
-    expression::{RowContext, Semantics},
     record::value_at,
     row::{RowRef, Slot},
     types::Type,
@@ -29,15 +28,12 @@ impl ExpressionKey {
     /// NULL.
     pub(crate) fn key_of(&self, row: RowRef<'_>) -> Option<Vec<u8>> {
         let column = |column: usize| value_at(row, self.columns[column].0, self.columns[column].1);
-        // Use the legacy semantics: if a new version computed keys differently, rows that are already stored
-        // could become duplicates.
-        let context = RowContext { column: &column, semantics: Semantics::Legacy };
-        if self.expressions.filter.as_ref().is_some_and(|filter| filter.holds(&context) != Ok(Some(true))) {
+        if self.expressions.filter.as_ref().is_some_and(|filter| filter.holds(&column) != Ok(Some(true))) {
             return None;
         }
         let mut bytes = Vec::new();
         for part in &self.expressions.parts {
-            let value = part.value(&context).unwrap_or(Value::Null);
+            let value = part.value(&column).unwrap_or(Value::Null);
             bytes.push(u8::from(value != Value::Null));
             match value {
                 Value::Null if self.expressions.nulls_distinct => return None,

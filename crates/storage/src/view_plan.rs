@@ -14,7 +14,7 @@ use tollgate_schema::{
         Aggregate, Catalog, CompareOp, Comparison, Computed, GroupExpr, TableDef, TableId, TableKind,
         TableOrganization, TimeUnit, ViewDef,
     },
-    expression::{ExpressionError, RowContext, Semantics, time_window::time_window},
+    expression::{ExpressionError, scalar, time_window::time_window},
     record,
     row::{RowBuf, RowRef, Slot},
     types::Type,
@@ -27,10 +27,6 @@ pub(crate) struct ViewPlan {
     /// The source columns, excluding computed values.
     columns: Vec<KeyColumn>,
     computed: Vec<Computed>,
-    /// The rules for evaluating expressions. A view over a stream uses `Legacy`: its groups are stored in
-    /// snapshots and the log refers to them by key, so every server version must assign a row to the same
-    /// group. Other views are recomputed during recovery.
-    semantics: Semantics,
     filter: Vec<Condition>,
     groups: Vec<Group>,
     pub(crate) aggregates: Vec<AggregatePlan>,
@@ -118,7 +114,6 @@ impl ViewPlan {
             source: view.source,
             columns: (0..source.columns.len()).map(column).collect(),
             computed: view.computed.clone(),
-            semantics: if source.is_stream() { Semantics::Legacy } else { Semantics::Query },
             filter: view.filter.iter().map(condition).collect(),
             groups: view.groups.iter().map(|group| Group::new(group, column)).collect(),
             aggregates: aggregates.collect(),
@@ -145,34 +140,25 @@ impl ViewPlan {
         if self.computed.is_empty() {
             return Ok(self.admits(row).then_some(row));
         }
-        // Fall back to the legacy semantics, because an earlier server version may have stored a row whose
-        // expressions fail only under the current semantics.
-        let is_admitted = self
-            .evaluate(row, buffer, self.semantics)
-            .or_else(|error| self.evaluate(row, buffer, Semantics::Legacy).map_err(|_| error))?;
+        let is_admitted = self.evaluate(row, buffer)?;
         Ok(is_admitted.then_some(buffer.as_ref()))
     }
 
     /// Writes the row and its computed values to `buffer`, and returns whether it passes the filter.
-    fn evaluate(
-        &self,
-        row: RowRef<'_>,
-        buffer: &mut RowBuf,
-        semantics: Semantics,
-    ) -> Result<bool, ExpressionError> {
+    fn evaluate(&self, row: RowRef<'_>, buffer: &mut RowBuf) -> Result<bool, ExpressionError> {
         buffer.fixed.clear();
         buffer.fixed.extend_from_slice(row.fixed);
         buffer.tail.clear();
         buffer.tail.extend_from_slice(row.tail);
         let mut done = 0;
         for condition in &self.filter {
-            self.compute(done..condition.computed_count, row, buffer, semantics)?;
+            self.compute(done..condition.computed_count, row, buffer)?;
             done = done.max(condition.computed_count);
             if !condition.holds(buffer.as_ref()) {
                 return Ok(false);
             }
         }
-        self.compute(done..self.computed.len(), row, buffer, semantics)?;
+        self.compute(done..self.computed.len(), row, buffer)?;
         Ok(true)
     }
 
@@ -182,15 +168,14 @@ impl ViewPlan {
         range: Range<usize>,
         row: RowRef<'_>,
         buffer: &mut RowBuf,
-        semantics: Semantics,
     ) -> Result<(), ExpressionError> {
         let column = |column: usize| {
             let KeyColumn { slot, column_type } = self.columns[column];
             record::value_at(row, slot, column_type)
         };
-        let context = RowContext { column: &column, semantics };
         for Computed { expression, column_type, .. } in self.computed.get(range).unwrap_or_default() {
-            let value = semantics.cast(&expression.value(&context)?, *column_type)?;
+            let value = scalar::cast(&expression.value(&column)?, *column_type)
+                .map_err(|_| ExpressionError::Cast(*column_type))?;
             record::write(&value, *column_type, &mut buffer.fixed, &mut buffer.tail);
         }
         Ok(())

@@ -1,14 +1,12 @@
 //! Evaluates expressions against a row, with SQL's NULL semantics.
 
-use std::cmp::Ordering;
-
 use super::{
     Condition, Expression, Function, scalar,
     time_window::{add_units, time_window, truncate, unit_length},
 };
 use crate::{
     types::Type,
-    value::{ArithmeticError, ArithmeticOp, Value, arithmetic, compare, convert, timestamp::parse_timestamp},
+    value::{ArithmeticError, ArithmeticOp, Value, arithmetic},
 };
 
 /// An error in evaluating an expression.
@@ -20,50 +18,8 @@ pub enum ExpressionError {
     Cast(Type),
 }
 
-/// The input of an evaluation.
-pub struct RowContext<'a> {
-    /// Returns the row's value in a column.
-    pub column: &'a dyn Fn(usize) -> Value,
-    pub semantics: Semantics,
-}
-
-impl std::fmt::Debug for RowContext<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("RowContext").field("semantics", &self.semantics).finish_non_exhaustive()
-    }
-}
-
-/// The rules for comparisons and casts.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Semantics {
-    /// The same rules that SQL queries use.
-    Query,
-    /// The rules of earlier server versions, needed to recover the rows that those versions accepted. A FLOAT
-    /// is compared with another number without first converting that number to FLOAT, and strings are parsed
-    /// only in VoltDB's formats.
-    Legacy,
-}
-
-impl Semantics {
-    fn compare(self, left: &Value, right: &Value) -> Ordering {
-        match self {
-            Semantics::Query => scalar::compare(left, right),
-            Semantics::Legacy => compare(left, right),
-        }
-    }
-
-    /// Casts `value` to the type `to` under these rules.
-    pub fn cast(self, value: &Value, to: Type) -> Result<Value, ExpressionError> {
-        let result = match (self, value) {
-            (Semantics::Legacy, Value::Varchar(text)) if to == Type::Timestamp => {
-                return parse_timestamp(text.trim()).map(Value::Timestamp).ok_or(ExpressionError::Cast(to));
-            }
-            (Semantics::Legacy, Value::Varchar(_)) => convert(value, to),
-            _ => scalar::cast(value, to),
-        };
-        result.map_err(|_| ExpressionError::Cast(to))
-    }
-}
+/// The input of an evaluation: a function that returns the row's value in a column.
+pub type RowContext<'a> = dyn Fn(usize) -> Value + 'a;
 
 impl Expression {
     /// Evaluates the expression for `row`.
@@ -73,7 +29,7 @@ impl Expression {
     /// Fails on overflow, division by zero or an invalid cast.
     pub fn value(&self, row: &RowContext<'_>) -> Result<Value, ExpressionError> {
         match self {
-            Expression::Column(column) => Ok((row.column)(*column)),
+            Expression::Column(column) => Ok(row(*column)),
             Expression::Literal(value) => Ok(value.clone()),
             Expression::Negate(of) => {
                 Ok(arithmetic(ArithmeticOp::Subtract, &Value::BigInt(0), &of.value(row)?)?)
@@ -90,7 +46,9 @@ impl Expression {
                 }
                 otherwise.as_ref().map_or(Ok(Value::Null), |otherwise| otherwise.value(row))
             }
-            Expression::Cast { of, to } => row.semantics.cast(&of.value(row)?, *to),
+            Expression::Cast { of, to } => {
+                scalar::cast(&of.value(row)?, *to).map_err(|_| ExpressionError::Cast(*to))
+            }
         }
     }
 }
@@ -102,7 +60,7 @@ impl Condition {
             Condition::Compare { op, left, right } => {
                 let (left, right) = (left.value(row)?, right.value(row)?);
                 let is_known = left != Value::Null && right != Value::Null;
-                is_known.then(|| op.holds(row.semantics.compare(&left, &right)))
+                is_known.then(|| op.holds(scalar::compare(&left, &right)))
             }
             Condition::IsNull(of) => Some(of.value(row)? == Value::Null),
             Condition::Not(of) => of.holds(row)?.map(|holds| !holds),
@@ -204,7 +162,7 @@ fn decode(arguments: &[Expression], row: &RowContext<'_>) -> Result<Value, Expre
     let value = value.value(row)?;
     let mut choices = choices.chunks_exact(2);
     for choice in &mut choices {
-        if row.semantics.compare(&choice[0].value(row)?, &value).is_eq() {
+        if scalar::compare(&choice[0].value(row)?, &value).is_eq() {
             return choice[1].value(row);
         }
     }

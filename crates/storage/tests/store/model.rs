@@ -7,7 +7,7 @@ use tollgate_schema::{
         TableOrganization, ViewDef,
     },
     expression::{
-        ExpressionError, RowContext, Semantics,
+        ExpressionError,
         time_window::{time_window, truncate},
     },
     record,
@@ -149,15 +149,14 @@ impl Model {
             true => self.tables[usize::from(definition.source)].appended.iter().map(|(_, row)| row).collect(),
             false => self.rows(definition.source).iter().collect::<Vec<_>>(),
         };
-        let semantics = if source.is_stream() { Semantics::Legacy } else { Semantics::Query };
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         if definition.groups.is_empty() {
             groups.insert(sort_key(&[]), Default::default());
         }
         for row in rows {
             let values = record::decode_row(source, row.as_ref());
-            let Some(values) = with_computed(definition, values, semantics)
-                .map_err(|error| WriteError::Expression { view, error })?
+            let Some(values) =
+                with_computed(definition, values).map_err(|error| WriteError::Expression { view, error })?
             else {
                 continue;
             };
@@ -176,17 +175,13 @@ impl Model {
 type Group = (Vec<Value>, Vec<Vec<Value>>);
 
 /// Appends the view's computed values to a row. Returns `None` if the filter excludes it.
-fn with_computed(
-    view: &ViewDef,
-    mut values: Vec<Value>,
-    semantics: Semantics,
-) -> Result<Option<Vec<Value>>, ExpressionError> {
+fn with_computed(view: &ViewDef, mut values: Vec<Value>) -> Result<Option<Vec<Value>>, ExpressionError> {
     let source_columns = values.len();
     let compute = |count: usize, values: &mut Vec<Value>| {
         while values.len() < count {
             let computed = &view.computed[values.len() - source_columns];
             let column = &|column: usize| values[column].clone();
-            let value = computed.expression.value(&RowContext { column, semantics })?;
+            let value = computed.expression.value(column)?;
             values.push(convert(&value, computed.column_type).expect("the value has the expression's type"));
         }
         Ok::<_, ExpressionError>(())

@@ -26,20 +26,45 @@ fn views_evaluate_string_and_date_functions() {
 }
 
 #[test]
-fn rows_accepted_by_earlier_versions_are_still_accepted() {
-    let view = "CREATE TABLE t (f FLOAT, n INTEGER);
-        CREATE VIEW v AS SELECT SUM(CASE WHEN f = 19.99 THEN 1 / n ELSE 7 END) FROM t";
-    assert_eq!(rows_after(view, &[&[Value::Float(19.99), Value::Integer(0)]]), [[Value::BigInt(7)]]);
-    let index = "CREATE TABLE t (s VARCHAR(30)); CREATE UNIQUE INDEX i ON t (CAST(s AS TIMESTAMP))";
-    assert_eq!(rows_after(index, &[&["2024-01-01".into()], &["2024-01-01T01:00+01".into()]]).len(), 2);
+fn views_and_unique_indexes_reject_rows_by_the_rules_of_queries() {
+    let store_of = |schema| Store::new(Arc::new(ddl::parse(schema).unwrap()));
+
+    let mut store = store_of(
+        "CREATE TABLE t (f FLOAT, n INTEGER);
+         CREATE VIEW v AS SELECT SUM(CASE WHEN f = 19.99 THEN 1 / n ELSE 7 END) FROM t",
+    );
+    dynamic::insert(&mut store, 0, &[Value::Float(19.99), Value::Integer(0)], 0)
+        .expect_err("division by zero");
+
+    let mut store =
+        store_of("CREATE TABLE t (s VARCHAR(30)); CREATE UNIQUE INDEX i ON t (CAST(s AS TIMESTAMP))");
+    dynamic::insert(&mut store, 0, &["2024-01-01".into()], 0).unwrap();
+    dynamic::insert(&mut store, 0, &["2024-01-01T01:00+01".into()], 0).expect_err("the times are equal");
 }
 
 #[test]
-fn views_over_streams_keep_the_groups_of_earlier_versions() {
-    let view = "CREATE VIEW v AS SELECT k, COUNT(*) FROM t WHERE f <> k GROUP BY k";
-    let row = [Value::BigInt(9_007_199_254_740_993), Value::Float(9_007_199_254_740_992.0)];
-    for (source, groups) in [("TABLE t", 0), ("STREAM t PARTITION ON COLUMN k", 1)] {
-        let schema = format!("CREATE {source} (k BIGINT NOT NULL, f FLOAT); {view}");
-        assert_eq!(rows_after(&schema, &[&row]).len(), groups, "{source}");
+fn views_over_streams_and_tables_agree() {
+    let columns = "k BIGINT NOT NULL, f FLOAT, a FLOAT, lim DECIMAL, s VARCHAR(30)";
+    let row = [
+        Value::BigInt(9_007_199_254_740_993),
+        Value::Float(9_007_199_254_740_992.0),
+        Value::Float(19.99),
+        Value::Decimal("19.99".parse().unwrap()),
+        "2024-01-01T01:00+01".into(),
+    ];
+
+    for (filter, groups) in [
+        ("a >= lim", 1),
+        ("a < lim", 0),
+        ("a = 19.99", 1),
+        ("f <> k", 0),
+        ("DECODE(a, lim, 1, 0) = 1", 1),
+        ("CAST(s AS TIMESTAMP) IS NOT NULL", 1),
+    ] {
+        for source in ["TABLE t", "STREAM t PARTITION ON COLUMN k"] {
+            let view = format!("CREATE VIEW v AS SELECT k, COUNT(*) FROM t WHERE {filter} GROUP BY k");
+            let schema = format!("CREATE {source} ({columns}); {view}");
+            assert_eq!(rows_after(&schema, &[&row]).len(), groups, "{schema}");
+        }
     }
 }
