@@ -3,6 +3,7 @@
 use crate::support::{Server, Settings, http, postgres_client::PostgresClient};
 use serde_json::{Value as Json, json};
 use std::fs;
+use tollgate_registry::Registry;
 use tollgate_schema::value::Value;
 
 fn sql(server: &Server, text: &str) -> Json {
@@ -75,4 +76,29 @@ fn schema_file_check_that_cannot_be_enforced_prevents_startup() {
     declare("CHECK (n > 0)");
     server.restart();
     assert!(call(&server, "W.insert", &["-2"]).contains("\"w_n_check\""));
+}
+
+/// The server and all commands load schema files through the registry.
+#[test]
+fn invalid_check_in_a_schema_is_an_error() {
+    let load = |text: &str| {
+        Registry::new()
+            .schema("first", "CREATE TABLE v (n INTEGER)", [])?
+            .schema("second", text, [])
+            .map(drop)
+    };
+
+    load("CREATE TABLE w (n INTEGER CHECK (n > 0) NOT NULL)").unwrap();
+    for text in [
+        "CREATE TABLE w (n INTEGER CHECK (m > 0))",
+        "CREATE TABLE w (n INTEGER CHECK (n >))",
+        "CREATE TABLE w (n INTEGER CHECK n > 0)",
+        "CREATE TABLE w (n INTEGER CHECK (n > 0) AND (n < 9))",
+        "CREATE TABLE w (n INTEGER, CHECK (n > 0) NOT VALID)",
+        "CREATE TABLE w (n INTEGER, CONSTRAINT c CHECK (n > 0), CONSTRAINT c CHECK (n < 9))",
+        "ALTER TABLE v ADD CHECK (m > 0)",
+    ] {
+        let error = load(text).expect_err(text).to_string();
+        assert!(error.starts_with("schema second: "), "{error}");
+    }
 }

@@ -271,26 +271,6 @@ fn number_length(bytes: &[u8]) -> usize {
     end + usize::from(bytes.get(end) == Some(&b'L'))
 }
 
-/// Rewrites DDL stored by an earlier version so that it keeps its meaning. In those versions, block comments
-/// in DDL did not nest, and only a line feed ended a line comment.
-pub(crate) fn upgrade_comments(mut text: &str) -> String {
-    let mut upgraded = String::with_capacity(text.len());
-    loop {
-        if let Some((comment, rest)) = text.strip_prefix("/*").and_then(|rest| rest.split_once("*/")) {
-            upgraded.extend(["/*", &comment.replace('/', " "), "*/"]);
-            text = rest;
-        } else if text.starts_with("--") {
-            let (comment, rest) = text.split_at(text.find('\n').unwrap_or(text.len()));
-            upgraded += &comment.replace('\r', " ");
-            text = rest;
-        } else {
-            let Some((_, length)) = scan(text) else { return upgraded };
-            upgraded += &text[..length];
-            text = &text[length..];
-        }
-    }
-}
-
 /// A detector for the semicolon that ends a statement. It skips semicolons in `CREATE … AS BEGIN … END`.
 #[derive(Debug, Default)]
 pub struct StatementEnd {
@@ -403,9 +383,10 @@ mod tests {
     }
 
     #[test]
-    fn ddl_comments_nest_and_older_stored_schemas_still_load() {
-        let old = "CREATE TABLE t (a INTEGER); /* from db/*.sql */ CREATE TABLE u (a INTEGER);";
-        let mut catalog = ddl::parse(old).unwrap();
+    fn ddl_comments_nest() {
+        assert!(ddl::parse("/* from db/*.sql */ CREATE TABLE u (a INTEGER);").is_err());
+
+        let mut catalog = ddl::parse("CREATE TABLE t (a INTEGER); CREATE TABLE u (a INTEGER);").unwrap();
         assert!(ddl::change(&mut catalog, "/* /* */ DROP TABLE u;").is_err());
         ddl::change(&mut catalog, "/* /* */ DROP TABLE u; */ DROP TABLE t").unwrap();
         assert!(catalog.find("t").is_none() && catalog.find("u").is_some());

@@ -59,17 +59,10 @@ impl<'a, T: AsRef<str> + ?Sized> From<&'a T> for Input<'a> {
     }
 }
 
-/// Parses a complete schema, including one stored by an earlier version with the old comment syntax.
-///
-/// Use [`extend`] for new input: it returns warnings and accepts only the current comment syntax.
+/// Parses a complete schema. Use [`extend`] to also get the warnings.
 pub fn parse(text: &str) -> Result<Catalog, DdlError> {
     let mut catalog = Catalog::default();
-    if let Err(error) = extend(&mut catalog, text) {
-        let upgraded = crate::lexer::upgrade_comments(text);
-        if upgraded == text || extend(&mut catalog, &upgraded).is_err() {
-            return Err(error);
-        }
-    }
+    extend(&mut catalog, text)?;
     Ok(catalog)
 }
 

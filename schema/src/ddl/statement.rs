@@ -90,8 +90,6 @@ pub(super) struct Check {
     pub(super) name: Option<Name>,
     pub(super) sql: String,
     pub(super) at: Position,
-    /// Whether the statement was sent to a running server instead of read from a schema file.
-    pub(super) is_live: bool,
 }
 
 impl Check {

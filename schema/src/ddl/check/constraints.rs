@@ -39,9 +39,8 @@ pub(super) fn add_checks(table: &mut TableDef, checks: &[Check]) -> Result<(), D
         let mut definition = CheckDef { name: String::new(), sql: check.sql.clone() };
         definition.name = match &check.name {
             Some(name) if !has_constraint(table, &name.text) => name.text.clone(),
-            // Earlier versions accepted duplicate names, so only a running server rejects them.
-            Some(name) if check.is_live => return Err(duplicate(table, &name.text, name.at)),
-            _ => match definition.columns(table)[..] {
+            Some(name) => return Err(duplicate(table, &name.text, name.at)),
+            None => match definition.columns(table)[..] {
                 [column] => generated_name(table, &[column], "CHECK"),
                 _ => generated_name(table, &[], "CHECK"),
             },

@@ -47,9 +47,9 @@ pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> 
         } else if let Some(kind) = key_kind(tokens)? {
             let (nulls_distinct, columns) = (nulls_distinct(tokens, kind), vec![column.name.clone()]);
             constraints.keys.push(Key { kind, nulls_distinct, dialect: tokens.dialect, name, columns, at });
-        } else if let Some(check) = check(tokens, name, &[&CLAUSES[..], &AFTER_CHECK].concat()) {
-            constraints.checks.push(check);
-        } else if tokens.is_next("REFERENCES") || tokens.is_next("CHECK") {
+        } else if tokens.is_next("CHECK") {
+            constraints.checks.push(check(tokens, name, &[&CLAUSES[..], &AFTER_CHECK].concat())?);
+        } else if tokens.is_next("REFERENCES") {
             skip_constraint(tokens, &[&CLAUSES[..], &["CHECK"]].concat());
         } else if tokens.peek().is_any(&["GENERATED", "IDENTITY", "COLLATE", "DEFERRABLE"]) {
             return Err(tokens.unsupported(&tokens.found()));
@@ -79,27 +79,37 @@ pub(super) fn nulls_distinct(tokens: &mut Tokens<'_>, kind: KeyKind) -> bool {
         && (tokens.accept("NULLS DISTINCT") || tokens.is_postgresql())
 }
 
-/// Parses `CHECK (condition)`. Consumes nothing if it is followed by a keyword that is not in `followers`,
+/// Parses `CHECK (condition)`. Fails if it is followed by a keyword that is not in `followers`,
 /// such as the unsupported `NOT VALID`.
-pub(super) fn check(tokens: &mut Tokens<'_>, name: Option<Name>, followers: &[&str]) -> Option<Check> {
-    if !tokens.is_next("CHECK") || !tokens.peek_second().is("(") {
-        return None;
+pub(super) fn check(
+    tokens: &mut Tokens<'_>,
+    name: Option<Name>,
+    followers: &[&str],
+) -> Result<Check, DdlError> {
+    let at = tokens.at();
+    let unsupported =
+        || DdlErrorKind::Unsupported.at(at, "this form of CHECK is not supported; write CHECK (condition), without options");
+    if !tokens.peek_second().is("(") {
+        return Err(unsupported());
     }
-    let (at, mark, mut depth) = (tokens.at(), tokens.mark(), 1_usize);
+
+    let mark = tokens.mark();
+    let mut depth = 1_usize;
     let length = tokens.statement().skip(2).position(|token| {
         depth = depth + usize::from(token.is("(")) - usize::from(token.is(")"));
         depth == 0
-    })?;
+    });
+    let length = length.ok_or_else(|| DdlErrorKind::Syntax.at(at, "the condition of this CHECK lacks a closing `)`"))?;
+
     tokens.rewind(mark + 2);
     let start = tokens.start_byte();
     tokens.rewind(mark + 2 + length);
     let sql = tokens.text_from(start).to_owned();
     tokens.take();
     if tokens.peek().is_name() && !tokens.peek().is_any(followers) {
-        tokens.rewind(mark);
-        return None;
+        return Err(unsupported());
     }
-    Some(Check { name, sql, at, is_live: tokens.is_live })
+    Ok(Check { name, sql, at })
 }
 
 /// Skips an unsupported constraint with a warning. Stops at the end of the list item or at a word in `ends`.

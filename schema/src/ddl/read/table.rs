@@ -95,16 +95,11 @@ pub(super) fn begins_constraint(tokens: &Tokens<'_>) -> bool {
 pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> Result<(), DdlError> {
     let at = tokens.at();
     let name = columns::constraint_name(tokens)?;
-    if let Some(check) = columns::check(tokens, name.clone(), &[]) {
-        constraints.checks.push(check);
+    if tokens.is_next("CHECK") {
+        constraints.checks.push(columns::check(tokens, name, &[])?);
         return Ok(());
     }
-    if tokens.is_next("CHECK") && tokens.is_postgresql() {
-        let message = "this form of CHECK is not supported; write CHECK (condition), without options";
-        return Err(DdlErrorKind::Unsupported.at(at, message));
-    }
-    if tokens.peek().is_any(&["FOREIGN", "CHECK", "LIMIT"]) {
-        columns::skip_constraint(tokens, &[]);
+    if tokens.peek().is_any(&["FOREIGN", "LIMIT"]) { columns::skip_constraint(tokens, &[]);
         return Ok(());
     }
     let Some(kind) = columns::key_kind(tokens)? else {
