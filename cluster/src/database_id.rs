@@ -5,7 +5,7 @@
 pub struct DatabaseId(pub u32);
 
 impl DatabaseId {
-    /// The ID of files written before IDs were introduced. Tools also use it to accept any database.
+    /// The ID with which offline tools accept any database. The files that they write also have it.
     pub const UNKNOWN: DatabaseId = DatabaseId(0);
 
     /// Returns whether both IDs are known and differ.

@@ -17,5 +17,7 @@ pub mod planted_bug;
 mod random;
 pub mod replica;
 pub mod snapshot;
+mod version;
 
 pub use database_id::DatabaseId;
+pub use version::{FORMAT_VERSION, UnsupportedVersion, check_version};

@@ -1,8 +1,7 @@
-//! Golden files of all format versions. They must remain readable, and the writers must reproduce them
+//! Golden files of the log and snapshot formats. They must remain readable, and the writers must reproduce them
 //! exactly.
 //!
-//! `TOLLGATE_WRITE_GOLDEN=1 cargo test -p tollgate-cluster --test all golden` creates missing files. It never
-//! changes existing ones.
+//! `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use tollgate_disk::{DataFile, Disk};
 
 fn golden(name: &str, written: &[u8]) -> Vec<u8> {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if !path.exists() && std::env::var_os("TOLLGATE_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, written).unwrap();
     }
     let golden = std::fs::read(&path).unwrap();
@@ -70,11 +69,11 @@ fn write_log(disk: &FaultyDisk) {
 }
 
 #[test]
-fn log_v1_matches_golden_file() {
+fn log_matches_golden_file() {
     let disk = FaultyDisk::new(1);
     write_log(&disk);
     let path = Path::new("log/0000000000000001.log");
-    let golden = golden("log-v1.segment", &disk.read(path).unwrap());
+    let golden = golden("log.segment", &disk.read(path).unwrap());
 
     let disk = FaultyDisk::new(2);
     disk.overwrite(path, &golden);
@@ -101,16 +100,23 @@ fn log_v1_matches_golden_file() {
 }
 
 #[test]
-fn snapshot_v1_matches_golden_file() {
-    check_snapshot("v1.snapshot", Vec::new());
+fn snapshot_of_another_version_is_not_skipped_as_corrupt() {
+    let disk = FaultyDisk::new(1);
+    let directory = Path::new("snap");
+    disk.overwrite(
+        &directory.join(snapshot::file_name(2, 40)),
+        include_bytes!("golden/unsupported.snapshot"),
+    );
+
+    let error = snapshot::open_latest(&disk, directory, 2, u64::MAX).map(drop).unwrap_err();
+    assert!(
+        error.to_string().contains("unsupported format version 1 (this build uses version 10)"),
+        "{error}"
+    );
 }
 
 #[test]
-fn snapshot_v2_matches_golden_file() {
-    check_snapshot("v2.snapshot", vec![DataFile { id: u64::MAX, number: 1, bytes: 2, crc: 3 }]);
-}
-
-fn check_snapshot(name: &str, files: Vec<DataFile>) {
+fn snapshot_matches_golden_file() {
     let disk = FaultyDisk::new(1);
     let head = SnapshotHeader {
         database: DatabaseId::UNKNOWN,
@@ -119,7 +125,7 @@ fn check_snapshot(name: &str, files: Vec<DataFile>) {
         created_us: 1_700_000_000_123_456,
         state_us: -1,
         manifest: Bytes::from_static(b"the manifest"),
-        files,
+        files: vec![DataFile { id: u64::MAX, number: 1, bytes: 2, crc: 3 }],
     };
     let mut throttle = |_| Ok(());
     let mut writer =
@@ -129,7 +135,7 @@ fn check_snapshot(name: &str, files: Vec<DataFile>) {
         writer.write(data).unwrap();
     }
     let path = writer.finish().unwrap().path;
-    let golden = golden(name, &disk.read(&path).unwrap());
+    let golden = golden("partition.snapshot", &disk.read(&path).unwrap());
 
     let disk = FaultyDisk::new(2);
     disk.overwrite(&path, &golden);

@@ -6,7 +6,7 @@ use crate::{
     ddl,
     value::Value,
 };
-use std::{fmt::Write as _, sync::Arc};
+use std::fmt::Write as _;
 
 /// Returns a checksum of the parts of a catalog that determine how stored rows are interpreted.
 ///
@@ -31,30 +31,6 @@ fn organization(table: &TableDef) -> String {
         TableKind::Table(TableOrganization::Heap) => "heap".to_string(),
         TableKind::Stream { .. } => "stream".to_string(),
         TableKind::View(_) => "view".to_string(),
-    }
-}
-
-/// Candidate catalogs for data written by early versions, which stored a fingerprint but no catalog.
-#[derive(Debug, Default)]
-pub struct LegacyCatalogs(Vec<Arc<Catalog>>);
-
-impl LegacyCatalogs {
-    pub fn new(catalogs: impl IntoIterator<Item = Arc<Catalog>>) -> LegacyCatalogs {
-        LegacyCatalogs(catalogs.into_iter().collect())
-    }
-
-    /// Returns the candidate with the given fingerprint. Also tries each prefix of a candidate's table list,
-    /// because early versions allowed tables to be appended.
-    pub fn find(&self, wanted: u32) -> Option<Arc<Catalog>> {
-        self.0.iter().find_map(|catalog| {
-            if fingerprint(catalog) == wanted {
-                return Some(catalog.clone());
-            }
-            let first =
-                |tables: usize| Catalog { tables: catalog.tables[..tables].to_vec(), ..Catalog::default() };
-            let shorter = (0..catalog.tables.len()).rev().map(first);
-            shorter.into_iter().find(|catalog| fingerprint(catalog) == wanted).map(Arc::new)
-        })
     }
 }
 
@@ -125,18 +101,5 @@ mod tests {
                 CONSTRAINT named PRIMARY KEY (a), UNIQUE (b)) USING TTL 1 HOURS ON COLUMN b;
             CREATE INDEX i ON t (b);";
         assert_eq!(fingerprint_of(TABLE), fingerprint_of(changed));
-    }
-
-    #[test]
-    fn finds_legacy_catalog_by_fingerprint() {
-        let all = format!(
-            "{TABLE} CREATE STREAM s (a INTEGER); CREATE VIEW v AS SELECT a, COUNT(*) FROM t GROUP BY a;"
-        );
-        let known = Arc::new(ddl::parse(&all).expect("a schema"));
-        let legacy = LegacyCatalogs::new([known.clone()]);
-        assert_eq!(legacy.find(fingerprint_of(&all)).as_ref(), Some(&known));
-        assert_eq!(legacy.find(fingerprint_of(TABLE)).map(|catalog| catalog.tables.len()), Some(1));
-        assert_eq!(legacy.find(fingerprint_of("")).map(|catalog| catalog.tables.len()), Some(0));
-        assert_eq!(legacy.find(fingerprint_of("CREATE TABLE t (a FLOAT)")), None);
     }
 }

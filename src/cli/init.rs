@@ -41,6 +41,7 @@ impl Init {
         let Config { data_dir, warnings, .. } = Config::load(Some(&path))?;
         warnings.iter().for_each(|warning| print_warning(warning));
         if directory::is_database(&data_dir) {
+            directory::check_format(&data_dir)?;
             print_line(&format!("{} already contains a database and was not modified", data_dir.display()))?;
         } else {
             directory::create(&data_dir)?;

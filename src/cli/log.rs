@@ -20,7 +20,6 @@ use tollgate_disk::{Disk, RealDisk, data_file_name};
 use tollgate_node::runtime::{
     directory, disk_tier, log_repair,
     recover::{self, Blocks},
-    upgrade,
 };
 
 /// Inspect or verify the write-ahead log of a stopped server
@@ -117,12 +116,7 @@ impl Verify {
 
 fn check_snapshots(groups: &[RecoveredGroup], data_dir: &Path) -> Result<()> {
     let snapshots = data_dir.join("snapshots");
-    let Some(log) = groups.iter().find(|group| group.group == GROUP) else {
-        let check = |group_log: &RecoveredGroup| {
-            check_snapshot(group_log.group, group_log, &upgrade::blocks_of(group_log), &snapshots)
-        };
-        return groups.iter().try_for_each(check);
-    };
+    let Some(log) = groups.iter().find(|group| group.group == GROUP) else { return Ok(()) };
     let mut partitions = (0..).zip(recover::blocks_by_partition(log, directory::partitions(data_dir)?)?);
     partitions.try_for_each(|(partition, blocks)| check_snapshot(partition, log, &blocks, &snapshots))
 }
@@ -143,6 +137,8 @@ fn check_snapshot(partition: u32, log: &RecoveredGroup, blocks: &Blocks, snapsho
 /// Returns the `log` subdirectory if it exists, otherwise the path itself.
 fn log_directory(path: &Path) -> Result<PathBuf> {
     ensure!(path.is_dir(), "{} is not a directory", path.display());
+    directory::check_format(path)?;
+
     let inner = path.join("log");
     let directory = if inner.is_dir() { inner } else { path.to_path_buf() };
     let names = RealDisk.list(&directory).with_context(|| format!("{}", directory.display()))?;
@@ -169,13 +165,7 @@ fn record_text(record: &RecordSummary) -> String {
             text.push_str(&format!(", term {term}, vote {vote}, commit {commit}"));
         }
         for entry in &group.entries {
-            let kind = if entry.membership {
-                "membership"
-            } else if group.group == GROUP {
-                "round"
-            } else {
-                "block"
-            };
+            let kind = if entry.membership { "membership" } else { "round" };
             text.push_str(&format!(
                 "\n    entry {} (term {}): {kind}, {} bytes",
                 entry.index, entry.term, entry.data_bytes

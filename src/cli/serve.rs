@@ -63,6 +63,8 @@ impl Serve {
         for Override { key, variable } in &config.overrides {
             tracing::info!(%key, %variable, "the environment overrides a configuration key");
         }
+        directory::check_format(&config.data_dir)?;
+
         let stop = StopSignal::on_signals()?;
         let mut candidates = candidate_registries(program, &config)?;
         let Some(index) = joining::wait_for_cluster(&config, &candidates, &stop)? else {

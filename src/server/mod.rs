@@ -15,7 +15,6 @@ use leader::LeaderTasks;
 use net::NetworkThreads;
 use parking_lot::RwLock;
 use std::{
-    collections::BTreeSet,
     net::SocketAddr,
     sync::{Arc, Weak},
     thread::JoinHandle,
@@ -52,11 +51,11 @@ use tollgate_node::{
     },
     runtime::{
         clock_monitor::ClockMonitor,
-        directory::{self, DataDirectory},
+        directory::DataDirectory,
         disk_tier,
         executor::{self, ExecutorContext},
         executors::Executors,
-        log_end, log_thread,
+        log_end, log_repair, log_thread,
         recover::{NodeState, Recovery},
         recovery_progress::RecoveryProgress,
         replication::Replication,
@@ -64,14 +63,12 @@ use tollgate_node::{
         snapshot_thread::{LogGrowth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
         status_board::RecoveryMetrics,
         thread::{join, spawn},
-        upgrade,
         watchdog::WatchdogThread,
     },
     settings,
 };
 use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_rules::formats::tokens;
-use tollgate_schema::fingerprint::LegacyCatalogs;
 use tollgate_services::{
     schema_registry::Schemas,
     status::{
@@ -146,7 +143,7 @@ impl Node {
         if !directory.is_new() {
             tracing::info!("recovering data from {}", config.data_dir.display());
         }
-        let data = recover(&config, &registry, &directory, &progress)?;
+        let data = recover(&config, &directory, &progress)?;
         prepare_memory(&config);
         let (to_net, relays) = mpsc::channel(limits::PEER_HANDSHAKES_MAX);
         let peers = peers.map(|socket| (socket, to_net));
@@ -314,25 +311,15 @@ struct NodeData {
 /// Maximum size of the log tail cached in memory for replication to followers.
 const RECENT_LOG_BYTES: usize = 64 << 20;
 
-fn recover(
-    config: &Config,
-    registry: &Registry,
-    directory: &DataDirectory,
-    progress: &RecoveryProgress,
-) -> Result<NodeData> {
-    let legacy =
-        LegacyCatalogs::new(directory.legacy_schema().into_iter().chain([registry.declared().clone()]));
-    let (path, memory_bytes) = (directory.snapshots(), config.limits.memory_bytes);
-    let snapshots = SnapshotDirectory::open(path, directory.database(), Arc::new(legacy), memory_bytes);
+fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgress) -> Result<NodeData> {
+    let snapshots =
+        SnapshotDirectory::open(directory.snapshots(), directory.database(), config.limits.memory_bytes);
     snapshots.tier.reserve_disk_space(config.limits.disk_free_bytes);
-    if directory.member.is_some() && !directory::is_upgraded(&config.data_dir) {
-        // A rolling upgrade may be in progress: see `snapshot_source`.
-        snapshots.tier.select(BTreeSet::new(), 0);
-    }
     let recent_log_bytes = RECENT_LOG_BYTES.min(snapshots.tier.memory_limit_bytes as usize / 16);
     // The catalog starts empty. The first transaction applies the schemas.
     let recovery = Recovery { partitions: config.partitions, initial: Arc::default(), snapshots, progress };
-    let (mut writer, log) = upgrade::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
+    let (mut writer, log) =
+        log_repair::open_log(&directory.log(), &log_config(config, directory), &recovery)?;
     log_end::check(&config.data_dir, log.last_index())?;
     // A standalone node commits its entire log as soon as it becomes leader.
     let through_index = if directory.member.is_none() { log.last_index() } else { log.committed_index() };
@@ -351,9 +338,6 @@ fn recover(
     let batch = LogBatch { groups: first.appends };
     writer.append(&batch).and_then(|()| writer.sync())?;
     directory.mark_log_started()?;
-    if !config.cluster.is_enabled() {
-        directory::finish_upgrade(&config.data_dir)?;
-    }
     consensus.persisted(batch.ready_number());
     let data_us = state.partitions.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
     Ok(NodeData { state, member, consensus, writer, clock: ClockMonitor::start(&config.data_dir, data_us) })
@@ -475,15 +459,8 @@ impl Threads {
 }
 
 fn snapshot_source(core: &Core, writer: &LogWriter) -> SnapshotSource {
-    let (router, cluster) = (core.router.clone(), core.cluster.clone());
+    let router = core.router.clone();
     let tiered_tables = move || {
-        // A member of an earlier release could not load this node's snapshots if they had data files.
-        if cluster
-            .as_ref()
-            .is_some_and(|cluster| cluster.report().upgrade_blocker(disk_tier::CLUSTER_VERSION).is_some())
-        {
-            return BTreeSet::new();
-        }
         let registry = router.registry();
         disk_tier::tiered_tables(registry.catalog(), registry.policies())
     };
@@ -582,7 +559,6 @@ async fn report_recovery(http: &TcpListener, tls: Option<Arc<ServerTls>>, progre
 async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_tasks: Arc<LeaderTasks>) {
     let mut ticker = tokio::time::interval(Duration::from_millis(500));
     let mut buffers = usage::WriteBuffers::default();
-    let mut upgrading = core.cluster.as_ref();
     loop {
         ticker.tick().await;
         check_usage(&core, process.usage(), &mut buffers);
@@ -591,15 +567,6 @@ async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_t
         leader::sync_pause_state(&core);
         core.cluster.iter().for_each(|cluster| cluster.check_clock_skew());
         leader_tasks.apply_file_changes().await;
-        if upgrading
-            .take_if(|it| it.report().leader().is_some() && it.unfinished_upgrade().is_none())
-            .is_some()
-        {
-            let path = core.config.data_dir.clone();
-            tokio::task::spawn_blocking(move || {
-                directory::finish_upgrade(&path).inspect_err(|error| tracing::warn!("{error:#}"))
-            });
-        }
     }
 }
 

@@ -92,11 +92,11 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     let are_written = || rosters.iter().all(|path| read(path).is_some_and(|nodes| nodes.len() == 3));
     wait::until(|| are_written().then_some(())).expect("each node has recorded its peers");
     cluster.nodes.iter_mut().for_each(Server::kill);
-    // Make the other nodes record node 2 as running a release that predates cluster versions.
+    // Make the other nodes record node 2 as running a release with a lower cluster version.
     for path in &rosters {
         let mut nodes = read(path).unwrap();
         let last = nodes.values_mut().find(|node| node["name"] == "2").unwrap();
-        last.as_object_mut().unwrap().remove("cluster_version").unwrap();
+        last["cluster_version"] = 9.into();
         fs::write(path, Json::Object(nodes).to_string()).unwrap();
     }
     cluster.nodes[..2].iter_mut().for_each(Server::spawn);
@@ -107,13 +107,13 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
     assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
     let status = status_of(node);
-    assert!(status.contains(", cluster version 0):") && status.contains(upgrade_notice), "{status}");
+    assert!(status.contains(", cluster version 9):") && status.contains(upgrade_notice), "{status}");
     load(node);
 
     cluster.nodes[2].restart();
     cluster.leader();
     sql(&cluster.nodes[0], DDL);
-    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 6):"));
+    assert!(status_of(&cluster.nodes[0]).contains(", cluster version 10):"));
 }
 
 #[test]

@@ -1,20 +1,23 @@
-//! Backward compatibility with version 1 data directories and backups.
+//! Complete databases: one of the current format must open, and all others must be rejected and left unchanged.
 //!
-//! The fixture contains taps, a recharge, and a Kafka topic with a consumer and a schema. It was taken from a
-//! killed server, so the data is split between snapshots and the log. Every later version must recover the
-//! same rows.
+//! `backup/` holds an identity, snapshots and a log. It contains timestamps, so it is regenerated only if you
+//! delete it first. A development build wrote the files in `unsupported/`.
 
-use crate::support::{http, node::config};
+use crate::support::{Server, Settings, http, node::config};
 use std::{
+    collections::BTreeMap,
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
+    process::Command,
     sync::Arc,
+    time::SystemTime,
 };
-use tollgate::{product_registry, server::Node};
-use tollgate_backup::{archive::Archive, restore::Restorable, target::Directory};
+use tollgate::server::Node;
+use tollgate_backup::{archive::Archive, manifest::append_checksum, restore::Restorable, target::Directory};
 use tollgate_client::Connection;
-use tollgate_schema::value::Value;
+use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion};
+use tollgate_registry::Registry;
 
 fn golden(name: &str) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)
@@ -36,80 +39,132 @@ fn copy(from: &Path, to: &Path) {
 }
 
 fn start(data: &Path) -> Node {
-    let node = Node::start(config(data, 2), Arc::new(product_registry()));
-    node.expect("the node opens data from an earlier version")
+    Node::start(config(data, 2), Arc::new(Registry::new())).unwrap()
 }
 
-/// Renders the rows of all user-visible tables as a string.
-fn rows(node: &Node) -> String {
-    let mut connection = Connection::open(&node.volt_address.into()).expect("the server accepts connections");
-    let mut call = |procedure: &str, parameter: String| {
-        let response = connection.call(procedure, &[Value::Varchar(parameter)]).expect("the server responds");
-        assert!(response.is_success(), "{}", response.status_text);
-        response.into_first_table()
-    };
-    let tables = call("@SystemCatalog", "TABLES".to_string());
-    let mut out = String::new();
-    for table in &tables.rows {
-        let name = tables.text(table, "TABLE_NAME").expect("TABLE_NAME is set");
-        out += &format!("{name}\n");
-        let rows = call("@AdHoc", format!("SELECT * FROM {name}")).rows;
-        let line = |row: &Vec<Value>| row.iter().map(ToString::to_string).collect::<Vec<_>>().join(" | ");
-        let mut lines: Vec<String> = rows.iter().map(line).collect();
-        lines.sort_unstable();
-        out.extend(lines.iter().map(|line| format!("  {line}\n")));
+/// Runs a statement and returns the first column of its result.
+fn sql(node: &Node, text: &str) -> Vec<String> {
+    let mut connection = Connection::open(&node.volt_address.into()).unwrap();
+    let response = connection.call("@AdHoc", &[text.into()]).unwrap();
+    assert!(response.is_success(), "{}", response.status_text);
+    response.into_first_table().rows.iter().map(|row| row[0].to_string()).collect()
+}
+
+/// Backs up a new database whose rows are split between the snapshots and the log.
+fn write_backup(target: &Path) {
+    let directory = tempfile::tempdir().unwrap();
+    let node = start(directory.path());
+    sql(&node, "CREATE TABLE notes (id INTEGER NOT NULL PRIMARY KEY); PARTITION TABLE notes ON COLUMN id");
+    let schema = r#"{"schema": "\"string\""}"#;
+    http::post(node.http_address, "/subjects/notes-value/versions", "application/json", schema).unwrap();
+    for id in 1..=3 {
+        node.take_snapshot().unwrap().unwrap();
+        sql(&node, &format!("INSERT INTO notes VALUES ({id})"));
     }
-    out
-}
 
-#[test]
-fn opens_v1_data_directory() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let data = directory.path().join("data");
-    copy(&golden("data-v1"), &data);
-    // The second start recovers from the files that the first one wrote.
-    for _ in 0..2 {
-        let node = start(&data);
-        expect_test::expect_file!["data-v1.rows"].assert_eq(&rows(&node));
-        assert_eq!(
-            http::get(node.http_address, "/subjects").expect("the server responds").body,
-            r#"["notes-value"]"#
-        );
-        node.take_snapshot().expect("the snapshot is requested").expect("the snapshot succeeds");
-        node.stop();
-    }
-}
-
-fn check_rows(data: &Path) {
-    let node = start(data);
-    expect_test::expect_file!["data-v1.rows"].assert_eq(&rows(&node));
+    let mut backup = Command::new(Settings::default().program);
+    backup.arg("backup").arg(target).args(["--url", &node.http_address.to_string()]);
+    assert!(backup.status().unwrap().success());
     node.stop();
 }
 
 #[test]
-fn interrupted_upgrade_resumes() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let [complete, interrupted] = ["whole", "cut"].map(|name| directory.path().join(name));
-    [&complete, &interrupted].into_iter().for_each(|data| copy(&golden("data-v1"), data));
-    start(&complete).stop();
-    // Simulate a crash after only the first partition has written its upgraded snapshot.
-    let names = fs::read_dir(complete.join("snapshots")).unwrap().map(|entry| entry.unwrap().file_name());
-    let first = names
-        .map(|name| Path::new("snapshots").join(name))
-        .filter(|file| !interrupted.join(file).exists())
-        .min()
-        .unwrap();
-    fs::copy(complete.join(&first), interrupted.join(&first)).unwrap();
-    check_rows(&interrupted);
+fn golden_backup_restores_and_opens() {
+    let backup = golden("backup");
+    if !backup.exists() && std::env::var_os("UPDATE_EXPECT").is_some() {
+        write_backup(&backup);
+    }
+
+    let data = tempfile::tempdir().unwrap();
+    let target = Directory::open_for_read(&backup).unwrap();
+    let archive = Archive::open(&target).unwrap();
+    Restorable::verify(&archive, None, &mut ()).unwrap().write(data.path(), &mut ()).unwrap();
+
+    // The second start recovers from the files that the first one wrote.
+    for _ in 0..2 {
+        let node = start(data.path());
+        assert_eq!(sql(&node, "SELECT id FROM notes ORDER BY id"), ["1", "2", "3"]);
+        assert_eq!(http::get(node.http_address, "/subjects").unwrap().body, r#"["notes-value"]"#);
+        node.take_snapshot().unwrap().unwrap();
+        node.stop();
+    }
+}
+
+/// Returns the permissions, modification time and contents of `path` and of everything below it.
+fn tree(path: &Path) -> BTreeMap<PathBuf, (Permissions, SystemTime, Vec<u8>)> {
+    let metadata = fs::metadata(path).unwrap();
+    let state = (metadata.permissions(), metadata.modified().unwrap(), fs::read(path).unwrap_or_default());
+
+    let mut all = BTreeMap::from([(path.to_path_buf(), state)]);
+    for entry in fs::read_dir(path).into_iter().flatten() {
+        all.extend(tree(&entry.unwrap().path()));
+    }
+    all
+}
+
+/// Checks that a command fails because of `version` and does not change `directory`.
+fn assert_rejected(server: &Server, command: &str, directory: &Path, version: u32) {
+    let before = tree(directory);
+    let output = server.command(&Vec::from_iter(command.split(' '))).output().unwrap();
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success(), "{command}");
+    assert!(error.contains(&UnsupportedVersion(version).to_string()), "{command}: {error}");
+    assert!(tree(directory) == before, "`{command}` changed the directory");
 }
 
 #[test]
-fn restores_v1_backup() {
-    let directory = tempfile::tempdir().expect("temporary directory");
-    let [backup, data] = ["backup", "data"].map(|name| directory.path().join(name));
-    copy(&golden("data-v1-backup"), &backup);
-    let target = Directory::open_for_read(&backup).unwrap();
-    let archive = Archive::open(&target).unwrap();
-    Restorable::verify(&archive, None, &mut ()).unwrap().write(&data, &mut ()).unwrap();
-    check_rows(&data);
+fn data_directory_of_another_version_is_rejected_and_unchanged() {
+    let server = Server::prepare(&Settings::default());
+    let data = server.data_directory();
+    copy(&golden("unsupported/data"), &data);
+    // A successful start would restrict these permissions and clean up the temporary file.
+    fs::set_permissions(&data, Permissions::from_mode(0o755)).unwrap();
+    fs::write(data.join("snapshots/00000000-0000000000000099.snapshot.tmp"), "unfinished").unwrap();
+
+    let mut commands = vec![
+        "serve",
+        "serve --create",
+        "init --config tollgate.toml",
+        "cluster init --config tollgate.toml",
+        "log inspect data",
+        "log verify data",
+    ];
+    if cfg!(feature = "demo") {
+        commands.extend(["demo --data-dir data", "demo payments --data-dir data"]);
+    }
+    for version in [1, 2, 3, FORMAT_VERSION + 1] {
+        let identity = format!("version = {version}\npartitions = 2\ncluster_start_ms = 1797542523706\n");
+        fs::write(data.join("identity.toml"), identity).unwrap();
+        for command in &commands {
+            assert_rejected(&server, command, &data, version);
+        }
+    }
+
+    for command in ["log inspect data/log", "log verify data/log"] {
+        assert_rejected(&server, command, &data, 1);
+    }
+}
+
+#[test]
+fn backup_of_another_version_is_rejected_and_unchanged() {
+    let server = Server::prepare(&Settings::default());
+    let backup = server.data_directory().with_file_name("backup");
+    copy(&golden("unsupported/backup"), &backup);
+    let path = backup.join("backups/00001798167626410163.toml");
+    let original = fs::read_to_string(&path).unwrap();
+    let (manifest, _) = original.rsplit_once("# crc32c").unwrap();
+
+    for version in [1, 2, FORMAT_VERSION + 1] {
+        let manifest = manifest.replace("version = 1", &format!("version = {version}"));
+        fs::write(&path, append_checksum(&manifest)).unwrap();
+        for command in [
+            "backup backup",
+            "restore backup",
+            "restore backup --data-dir data",
+            "restore backup --data-dir data --partitions 3",
+        ] {
+            assert_rejected(&server, command, backup.parent().unwrap(), version);
+        }
+    }
 }

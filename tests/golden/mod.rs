@@ -1,11 +1,10 @@
-//! Golden test for the block format: a version 1 block must stay readable, and the encoder must still produce
+//! Golden test for the block format: a stored block must stay readable, and the encoder must still produce
 //! the same bytes.
 //!
 //! [`data_directory`] covers a complete data directory. Golden log and snapshot files are in
 //! `cluster/tests/golden`, and snapshot sections in `crates/storage/tests/store/golden`.
 //!
-//! `TOLLGATE_WRITE_GOLDEN=1 cargo test --test all golden` creates missing files. It never changes existing
-//! ones.
+//! `UPDATE_EXPECT=1 cargo test --workspace golden` regenerates them.
 
 mod data_directory;
 
@@ -29,7 +28,7 @@ const DDL: &str = "
 
 fn golden(name: &str, written: impl FnOnce() -> Vec<u8>) -> Bytes {
     let path = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name);
-    if !path.exists() && std::env::var_os("TOLLGATE_WRITE_GOLDEN").is_some() {
+    if std::env::var_os("UPDATE_EXPECT").is_some() {
         std::fs::write(&path, written()).expect("the file can be written");
     }
     std::fs::read(&path).expect("readable golden file").into()
@@ -89,9 +88,9 @@ fn sample_store() -> (Store, Vec<u8>) {
 }
 
 #[test]
-fn v1_block_format_is_stable() {
+fn block_format_is_stable() {
     let (store, written) = sample_store();
-    let bytes = golden("block-v1.bin", || written.clone());
+    let bytes = golden("block.bin", || written.clone());
     assert_eq!(bytes, written, "the block or effect encoding changed without a version bump");
     let block = block::decode(&bytes).expect("valid block");
     assert_eq!(

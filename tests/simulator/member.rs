@@ -205,7 +205,6 @@ impl Member {
                 disk,
                 path: SNAPSHOTS.into(),
                 database: Default::default(),
-                legacy: Arc::default(),
                 tier: disk_tier.tier.clone(),
             },
             progress: &RecoveryProgress::default(),

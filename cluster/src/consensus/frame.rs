@@ -41,13 +41,12 @@ pub struct Scrub {
 
 /// A member's status, broadcast to all other members ten times per second. Unknown fields are ignored.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct Heartbeat {
     /// The sender's wall clock, in microseconds since the Unix epoch.
     pub wall_us: i64,
     /// The sender's commit index, or 0 for a node that is requesting to join.
     pub committed_index: u64,
-    /// The state of its log; `None` from earlier versions and while its term is not durable.
+    /// The state of its log; `None` while its term is not durable.
     pub log: Option<LogStatus>,
     /// Whether the sender is fetching a snapshot.
     pub is_receiving: bool,

@@ -3,7 +3,7 @@
 //! The leader computes the checksum when it proposes an entry, and followers verify it on receipt. Each log
 //! writer verifies it again after computing the record checksum, so the data is never unprotected.
 //!
-//! The checksum is sent in the entry's `context` field, which earlier versions ignore and leave empty.
+//! The checksum is sent in the entry's `context` field.
 
 use bytes::Bytes;
 use raft::eraftpb::Entry;

@@ -9,8 +9,9 @@ use bytes::Bytes;
 use tollgate_disk::DiskFile;
 
 use super::batch::GroupAppend;
-use super::format::{self, FORMAT_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
+use crate::check_version;
 
 /// An open segment file. Its first `bytes` bytes do not change while the [`LogFiles`] value exists, even if
 /// the file is removed.
@@ -64,12 +65,7 @@ impl CopiedLog {
         visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
     ) -> Result<(), String> {
         let header = SegmentHeader::decode(segment)?;
-        if header.version != FORMAT_VERSION {
-            return Err(format!(
-                "unsupported log format version {} (expected {FORMAT_VERSION})",
-                header.version
-            ));
-        }
+        check_version(header.version).map_err(|error| error.to_string())?;
         if let Some((number, sequence)) = self.next
             && (number, sequence) != (header.number, header.first_sequence)
         {

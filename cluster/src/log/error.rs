@@ -58,18 +58,13 @@ pub enum LogError {
         /// The file.
         path: PathBuf,
     },
-    /// A segment was written by a newer release.
-    #[error(
-        "{path} has log format version {found}, but this release supports versions up to {known}; upgrade \
-         Tollgate"
-    )]
+    /// A segment has another format version.
+    #[error("{path}: {error}")]
     Version {
         /// The file.
         path: PathBuf,
-        /// The file's format version.
-        found: u32,
-        /// The latest supported format version.
-        known: u32,
+        /// The file's version.
+        error: crate::UnsupportedVersion,
     },
 }
 

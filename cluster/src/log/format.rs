@@ -1,4 +1,4 @@
-//! Version 1 of the write-ahead log's on-disk format (see `docs/internals/storage-format.md`).
+//! The write-ahead log's on-disk format (see `docs/internals/storage-format.md`).
 //!
 //! These functions perform no I/O, and the decoders accept arbitrary input without panicking.
 
@@ -11,7 +11,6 @@ use rkyv::{Archive, Serialize};
 use super::batch::{GroupAppend, LogStart, Membership};
 use crate::DatabaseId;
 
-pub(super) const FORMAT_VERSION: u32 = 1;
 pub(super) const SEGMENT_HEADER_BYTES: u64 = 64;
 pub(super) const RECORD_HEADER_BYTES: usize = 32;
 /// Records start at multiples of this.
@@ -22,7 +21,7 @@ pub(super) const PAYLOAD_BYTES_MAX: usize = 1 << 30;
 const SEGMENT_MAGIC: [u8; 8] = *b"TOLLGLOG";
 pub(super) const RECORD_MAGIC: [u8; 4] = *b"TGLR";
 
-// The archived types of version 1. Do not modify them: add types for a new version instead.
+// The archived types. Do not modify them: add types for a new version instead.
 
 #[derive(Archive, Serialize)]
 struct BatchV1<'a> {

@@ -11,12 +11,13 @@ use tollgate_disk::Disk;
 
 use super::batch::{GroupAppend, LogStart};
 use super::error::LogError;
-use super::format::{self, FORMAT_VERSION, RawRecord, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{self, RawRecord, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::recover::GroupReplay;
 use super::scan::next_valid_record;
 use super::segment::{parse_segment_name, segment_name};
 use super::view::SnapshotMeta;
 use crate::DatabaseId;
+use crate::FORMAT_VERSION;
 
 /// The retained part of a segment.
 struct Segment {

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use tollgate_disk::Disk;
 
 use super::error::LogError;
-use super::format::{self, FORMAT_VERSION, RECORD_ALIGN, RawRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
+use super::format::{self, RECORD_ALIGN, RawRecord, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
+use crate::check_version;
 
 /// A segment file and its header.
 pub(super) struct SegmentFile {
@@ -36,8 +37,8 @@ pub(super) fn read_segments(disk: &dyn Disk, directory: &Path) -> Result<Vec<Seg
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes).map_err(|reason| LogError::corrupt(&path, 0, reason))?;
-        if header.version != FORMAT_VERSION {
-            return Err(LogError::Version { path, found: header.version, known: FORMAT_VERSION });
+        if let Err(error) = check_version(header.version) {
+            return Err(LogError::Version { path, error });
         }
         if header.number != number {
             return Err(LogError::corrupt(

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use tollgate_disk::{Disk, DiskFile, write_zeros};
 
 use super::error::LogError;
-use super::format::{COUNT_MAX, FORMAT_VERSION, SegmentHeader};
+use super::format::{COUNT_MAX, SegmentHeader};
+use crate::FORMAT_VERSION;
 
 pub(super) fn segment_name(number: u64) -> String {
     format!("{number:016x}.log")

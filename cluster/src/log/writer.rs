@@ -8,13 +8,13 @@ use super::{
     checksum,
     copy::{LogFile, LogFiles},
     error::LogError,
-    format::{self, FORMAT_VERSION, PAYLOAD_BYTES_MAX, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader},
+    format::{self, PAYLOAD_BYTES_MAX, RecordLocation, SEGMENT_HEADER_BYTES, SegmentHeader},
     index::Location,
     metadata::{GroupState, LogMetadata, SegmentState},
     receipt::ReceiptFile,
     segment::{NewSpare, SparePool, segment_name},
 };
-use crate::{DatabaseId, planted_bug::PlantedBug};
+use crate::{DatabaseId, FORMAT_VERSION, planted_bug::PlantedBug};
 use std::{path::PathBuf, sync::Arc};
 use tollgate_disk::DiskFile;
 

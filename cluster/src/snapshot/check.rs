@@ -43,7 +43,7 @@ impl From<io::Error> for Failure {
 impl From<SnapshotFormatError> for Failure {
     fn from(error: SnapshotFormatError) -> Self {
         Self::Invalid(match error {
-            SnapshotFormatError::Version(version) => format!("unsupported format version {version}"),
+            SnapshotFormatError::Version(error) => error.to_string(),
             SnapshotFormatError::Reason(reason) => reason,
         })
     }

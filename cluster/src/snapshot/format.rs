@@ -1,7 +1,5 @@
 //! The snapshot file format: a fixed file header, a metadata block (the *head*), sections and a footer.
 //!
-//! In version 2, the head starts with a list of data files. A snapshot without any is written as version 1.
-//!
 //! These functions perform no I/O, and the decoders accept arbitrary input without panicking.
 
 use bytes::Bytes;
@@ -11,10 +9,9 @@ use rkyv::{Archive, Serialize};
 use tollgate_disk::DataFile;
 
 use super::{Section, SnapshotHeader};
-use crate::DatabaseId;
 use crate::log::{Membership, SnapshotMeta};
+use crate::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
 
-pub(super) const FORMAT_VERSION: u32 = 2;
 pub(super) const FILE_HEADER_BYTES: usize = 24;
 pub(super) const SECTION_HEADER_BYTES: usize = 24;
 pub(super) const FOOTER_BYTES: usize = 32;
@@ -25,7 +22,7 @@ const FILE_MAGIC: [u8; 8] = *b"TOLLSNAP";
 const SECTION_MAGIC: [u8; 4] = *b"TSEC";
 const FOOTER_MAGIC: [u8; 8] = *b"TOLLDONE";
 
-// The archived types of version 1. Do not modify them: add types for a new version instead.
+// The archived types. Do not modify them: add types for a new version instead.
 
 #[derive(Archive, Serialize)]
 struct SnapshotHeadV1<'a> {
@@ -50,7 +47,7 @@ struct MembersV1 {
 
 /// The reason a snapshot file is unreadable.
 pub(super) enum SnapshotFormatError {
-    Version(u32),
+    Version(UnsupportedVersion),
     Reason(String),
 }
 
@@ -79,19 +76,16 @@ pub(super) fn encode_head(head: &SnapshotHeader) -> Vec<u8> {
         manifest: &head.manifest,
     };
     let mut bytes = vec![0u8; FILE_HEADER_BYTES];
-    let version = if head.files.is_empty() { 1 } else { FORMAT_VERSION };
-    if version > 1 {
-        bytes.extend((head.files.len() as u32).to_le_bytes());
-        for file in &head.files {
-            bytes.extend([file.id, file.number, file.bytes].into_iter().flat_map(u64::to_le_bytes));
-            bytes.extend(file.crc.to_le_bytes());
-        }
+    bytes.extend((head.files.len() as u32).to_le_bytes());
+    for file in &head.files {
+        bytes.extend([file.id, file.number, file.bytes].into_iter().flat_map(u64::to_le_bytes));
+        bytes.extend(file.crc.to_le_bytes());
     }
     let mut bytes = rkyv::api::high::to_bytes_in::<_, rancor::Panic>(&archive, bytes)
         .expect("serializing into a Vec cannot fail");
     let head_bytes = u32::try_from(bytes.len() - FILE_HEADER_BYTES).expect("a manifest is small");
     bytes[0..8].copy_from_slice(&FILE_MAGIC);
-    bytes[8..12].copy_from_slice(&version.to_le_bytes());
+    bytes[8..12].copy_from_slice(&FORMAT_VERSION.to_le_bytes());
     bytes[12..16].copy_from_slice(&head_bytes.to_le_bytes());
     let crc = crc32c::crc32c_append(crc32c::crc32c(&bytes[0..16]), &bytes[FILE_HEADER_BYTES..]);
     bytes[16..20].copy_from_slice(&crc.to_le_bytes());
@@ -188,11 +182,8 @@ pub(super) fn decode_head(file: &Bytes) -> Result<(SnapshotHeader, usize), Snaps
     if crc32c::crc32c_append(crc32c::crc32c(&header[0..16]), head) != read_u32(header, 16) {
         return Err("metadata checksum mismatch".into());
     }
-    let (files, head) = match read_u32(header, 8) {
-        1 => (Vec::new(), head),
-        FORMAT_VERSION => decode_data_files(head).ok_or("the list of data files is truncated")?,
-        version => return Err(SnapshotFormatError::Version(version)),
-    };
+    check_version(read_u32(header, 8)).map_err(SnapshotFormatError::Version)?;
+    let (files, head) = decode_data_files(head).ok_or("the list of data files is truncated")?;
     let archive = rkyv::access::<ArchivedSnapshotHeadV1<'static>, rancor::Error>(head)
         .map_err(|error| format!("the metadata is not a valid SnapshotHeadV1: {error}"))?;
     let numbers = |members: &rkyv::vec::ArchivedVec<rkyv::rend::unaligned::u64_ule>| {

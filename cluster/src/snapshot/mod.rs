@@ -86,18 +86,13 @@ pub enum SnapshotError {
         /// A description of the problem.
         reason: String,
     },
-    /// The file was written by a newer release.
-    #[error(
-        "{path} has snapshot format version {found}, but this release supports versions up to {known}; \
-         upgrade Tollgate"
-    )]
+    /// The file has another format version.
+    #[error("{path}: {error}")]
     Version {
         /// The file.
         path: PathBuf,
-        /// The file's format version.
-        found: u32,
-        /// The latest supported format version.
-        known: u32,
+        /// The file's version.
+        error: crate::UnsupportedVersion,
     },
 }
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tollgate_disk::{Disk, DiskFile};
 
-use super::format::{self, FILE_HEADER_BYTES, FORMAT_VERSION, SnapshotFormatError};
+use super::format::{self, FILE_HEADER_BYTES, SnapshotFormatError};
 use super::{Snapshot, SnapshotError, SnapshotHeader, file_name, list_indexes};
 
 /// The result of [`open_latest`].
@@ -63,9 +63,7 @@ pub fn read_header(file: &dyn DiskFile) -> io::Result<SnapshotHeader> {
     bytes.resize((FILE_HEADER_BYTES + format::head_bytes(&bytes)).min(file.len()? as usize), 0);
     file.read_at(0, &mut bytes)?;
     format::decode_head(&bytes.into()).map(|(head, _)| head).map_err(|error| match error {
-        SnapshotFormatError::Version(found) => {
-            io::Error::other(format!("unsupported format version {found}"))
-        }
+        SnapshotFormatError::Version(error) => io::Error::other(error),
         SnapshotFormatError::Reason(reason) => io::Error::new(io::ErrorKind::InvalidData, reason),
     })
 }
@@ -76,9 +74,7 @@ pub fn open_file(disk: &dyn Disk, path: &Path) -> Result<Snapshot, SnapshotError
     let path = path.to_path_buf();
     match format::decode_file(&file) {
         Ok((head, sections)) => Ok(Snapshot { path, head, sections, file_bytes: file.len() as u64 }),
-        Err(SnapshotFormatError::Version(found)) => {
-            Err(SnapshotError::Version { path, found, known: FORMAT_VERSION })
-        }
+        Err(SnapshotFormatError::Version(error)) => Err(SnapshotError::Version { path, error }),
         Err(SnapshotFormatError::Reason(reason)) => Err(SnapshotError::Invalid { path, reason }),
     }
 }

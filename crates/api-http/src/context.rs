@@ -35,4 +35,3 @@ pub struct HttpContext {
     pub rules: Arc<RulesService>,
     pub historical_exposures: HistoricalExposures,
 }
-

@@ -15,6 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     io::{self, Read},
 };
+use tollgate_cluster::UnsupportedVersion;
 use tollgate_disk::DataFile;
 
 /// Maximum number of attempts to list and read the manifests. Continuous backup may replace the newest
@@ -91,12 +92,19 @@ impl<'a> Archive<'a> {
         read_failure.map_or(Ok(()), |(_, error)| Err(error))
     }
 
-    /// Loads the named manifests. The error includes the name of the first one that could not be fetched.
+    /// Loads the named manifests. The error includes the name of the first one that could not be fetched or
+    /// has another format version.
     fn read_manifests(&mut self, names: &[String]) -> Result<(), (String, anyhow::Error)> {
         let target = self.target;
         for (name, content) in names.iter().zip(in_parallel(target, names, |name| target.get(name))) {
             match Manifest::parse(&content.map_err(|error| (name.clone(), error))?) {
                 Ok(backup) => self.backups.push(backup),
+                Err(error) if error.is::<UnsupportedVersion>() => {
+                    return Err((
+                        name.clone(),
+                        error.context(format!("cannot open the backup in {}", target.describe())),
+                    ));
+                }
                 Err(error) => {
                     let text = format!("{name} in {} is corrupt: {error:#}", target.describe());
                     self.corrupt.insert(name.clone(), text);

@@ -2,7 +2,7 @@
 //! in docs/internals/storage-format.md.
 
 use crate::{
-    protocol::{FileState, Offer, VERSION},
+    protocol::{FileState, Offer},
     target::Target,
 };
 use anyhow::{Context, Result, ensure};
@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use tollgate_cluster::{log, snapshot};
 use tollgate_disk::parse_data_file_name;
+use tollgate_node::runtime::directory::check_toml_version;
 
 const DIRECTORY: &str = "backups";
 const HEADER: &str = "# A backup of a Tollgate node: `tollgate restore` makes a data directory of it.\n";
@@ -33,8 +34,6 @@ pub struct Manifest {
     pub cluster_start_ms: i64,
     /// The contents of `identity.toml`.
     pub identity: String,
-    /// The contents of `schema.sql`, or empty if the data directory has none.
-    pub schema: String,
     /// Log segments, oldest first, followed by snapshots and their data files.
     pub files: Vec<StoredFile>,
 }
@@ -143,7 +142,6 @@ impl Manifest {
             partitions: offer.partitions,
             cluster_start_ms: offer.cluster_start_ms,
             identity: offer.identity.clone(),
-            schema: offer.schema.clone(),
             files: Vec::new(),
         }
     }
@@ -191,13 +189,10 @@ impl Manifest {
         let text = std::str::from_utf8(bytes).context("invalid UTF-8")?;
         let at = text.rfind(FOOTER).context("the checksum is missing; the file is truncated")?;
         ensure!(text == append_checksum(&text[..at]), "checksum mismatch");
+        check_toml_version(text)?;
+
         let manifest: Manifest = toml::from_str(text)?;
-        let version = manifest.version;
-        ensure!(
-            (1..=VERSION).contains(&version),
-            "unsupported manifest version {version} (expected 1 to {VERSION}); use a newer version of \
-             tollgate"
-        );
+        ensure!(manifest.partitions > 0, "the partition count is 0");
         for file in &manifest.files {
             ensure!(is_valid_file_name(&file.name), "invalid data file name {:?}", file.name);
             let bytes = file.pieces.iter().try_fold(0u64, |sum, piece| sum.checked_add(piece.bytes));
@@ -218,14 +213,13 @@ pub(crate) mod tests {
 
     pub(crate) fn manifest(taken_us: i64, files: Vec<StoredFile>) -> Manifest {
         Manifest {
-            version: 1,
+            version: tollgate_cluster::FORMAT_VERSION,
             taken_us,
             keep_s: 0,
             member: None,
             partitions: 4,
             cluster_start_ms: 5,
-            identity: "version = 1\n".to_string(),
-            schema: "-- '''quoted'''\nCREATE TABLE t (a INTEGER);\n".to_string(),
+            identity: "version = 10\n".to_string(),
             files,
         }
     }
@@ -239,9 +233,9 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn version_1_manifest_round_trips() {
+    fn manifest_matches_golden_file() {
         let text = sample().render();
-        expect_test::expect_file!["../../../../tests/golden/backup-v1.toml"].assert_eq(&text);
+        expect_test::expect_file!["../../../tests/golden/manifest.toml"].assert_eq(&text);
         assert_eq!(Manifest::parse(text.as_bytes()).unwrap(), sample());
         assert_eq!(sample().name(), "backups/00001700000000000001.toml");
     }

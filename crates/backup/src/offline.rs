@@ -16,11 +16,11 @@ use tollgate_cluster::{
 use tollgate_disk::RealDisk;
 use tollgate_engine::partition::Partition;
 use tollgate_node::runtime::{
-    directory, recover::Recovery, recovery_progress::RecoveryProgress, snapshot_files::SnapshotDirectory,
-    upgrade,
+    directory, log_repair, recover::Recovery, recovery_progress::RecoveryProgress,
+    snapshot_files::SnapshotDirectory,
 };
 use tollgate_registry::schema_change::SchemaChange;
-use tollgate_schema::{catalog::TableId, fingerprint::LegacyCatalogs};
+use tollgate_schema::catalog::TableId;
 
 /// Row and table counts of a data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -34,8 +34,7 @@ pub struct Contents {
 /// Recovers the data directory of a standalone node, treating its entire log as committed, and counts the
 /// rows.
 ///
-/// Also upgrades a layout 1 directory and rebuilds the marker for `compiled_schemas = "auto"`, which backups
-/// do not contain.
+/// Also rebuilds the marker for `compiled_schemas = "auto"`, which backups do not contain.
 pub fn recover_and_count(data_dir: &Path, partitions: u16) -> Result<Contents> {
     let mut rows: BTreeMap<TableId, u64> = BTreeMap::new();
     for partition in recover(data_dir, partitions)? {
@@ -62,15 +61,14 @@ pub(crate) fn recover(data_dir: &Path, partitions: u16) -> Result<Vec<Partition>
     let recovery =
         Recovery { partitions, initial: Arc::default(), snapshots, progress: &RecoveryProgress::default() };
     let config = LogConfig { spares_at_open: 0, ..LogConfig::default() };
-    let (_, log) = upgrade::open_log(&data_dir.join("log"), &config, &recovery)?;
+    let (_, log) = log_repair::open_log(&data_dir.join("log"), &config, &recovery)?;
     Ok(recovery.run(&log, log.last_index())?.partitions)
 }
 
 pub(crate) fn snapshots(data_dir: &Path) -> SnapshotDirectory {
     /// The memory limit from which the disk tier sizes its caches and replay buffers.
     const MEMORY_BYTES: u64 = 512 << 20;
-    let legacy = Arc::new(LegacyCatalogs::new(directory::legacy_schema(data_dir)));
-    SnapshotDirectory::open(data_dir.join("snapshots"), DatabaseId::UNKNOWN, legacy, MEMORY_BYTES)
+    SnapshotDirectory::open(data_dir.join("snapshots"), DatabaseId::UNKNOWN, MEMORY_BYTES)
 }
 
 /// Creates an empty log. Its records are durable only after [`LogWriter::sync`].

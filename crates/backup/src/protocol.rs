@@ -7,10 +7,6 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 use tollgate_cluster::log;
 
-/// The latest version of the backup protocol and of the manifest. Version 2 adds the data files of the disk
-/// tier. A backup without any still has version 1.
-pub const VERSION: u32 = 2;
-
 /// A description of the first `bytes` bytes of a log segment or snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, utoipa::ToSchema)]
 #[schema(as = BackupFileState)]
@@ -56,8 +52,6 @@ pub struct Offer {
     pub cluster_start_ms: i64,
     /// The contents of `identity.toml`.
     pub identity: String,
-    /// The contents of `schema.sql`, or empty if the data directory has none.
-    pub schema: String,
     pub files: Vec<OfferedFile>,
 }
 

@@ -114,7 +114,6 @@ impl<'a> Restorable<'a> {
                 // Ignore cleanup errors in favor of the original one. The next attempt reports any leftovers.
                 let _ = fs::remove_dir_all(data_dir.join(name));
             }
-            let _ = fs::remove_file(data_dir.join("schema.sql"));
             let _ = fs::remove_file(data_dir.join("identity.toml"));
             let _ = fs::remove_file(data_dir.join(RESTORED));
             let _ = fs::remove_file(data_dir.join(NO_COMPILED_SCHEMAS));
@@ -145,19 +144,15 @@ impl<'a> Restorable<'a> {
         let backup = self.source.backup;
         create(&data_dir.join(RESTORED)).and_then(|_| File::open(data_dir)?.sync_all())?;
         // Write the identity file last, so that a server cannot start on a partial restore.
-        let texts = [("schema.sql", &backup.schema), ("identity.toml", &backup.identity)];
-        for (name, text) in texts.into_iter().filter(|(_, text)| !text.is_empty()) {
-            let path = data_dir.join(name);
-            let write = || -> io::Result<()> {
-                let mut new = create(&path)?;
-                new.write_all(text.as_bytes())?;
-                new.sync_all()?;
-                File::open(&snapshots)?.sync_all()?;
-                File::open(data_dir)?.sync_all()
-            };
-            write().with_context(|| format!("cannot write {}", path.display()))?;
-        }
-        Ok(())
+        let path = data_dir.join("identity.toml");
+        let write = || -> io::Result<()> {
+            let mut new = create(&path)?;
+            new.write_all(backup.identity.as_bytes())?;
+            new.sync_all()?;
+            File::open(&snapshots)?.sync_all()?;
+            File::open(data_dir)?.sync_all()
+        };
+        write().with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// Returns the snapshots that the plan uses, and their data files.
@@ -179,8 +174,7 @@ impl<'a> Restorable<'a> {
 
     fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
         let mut writer = offline::create_log(directory)?;
-        let start_records = self.plan.start_records();
-        writer.append(&LogBatch { groups: start_records.clone() })?;
+        writer.append(&LogBatch { groups: vec![self.plan.start_record().clone()] })?;
         let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
         for file in &self.source.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
@@ -190,7 +184,7 @@ impl<'a> Restorable<'a> {
                 {
                     return;
                 }
-                outcome = writer.append(&LogBatch { groups: self.plan.entries(&start_records, &parts) });
+                outcome = writer.append(&LogBatch { groups: self.plan.entries(&parts) });
             };
             let read = read_segment(self.archive, file, &mut log, &mut visit);
             progress.add(file.bytes());

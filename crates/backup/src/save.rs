@@ -8,7 +8,7 @@ use crate::{
     Progress,
     archive::Archive,
     manifest::{FilesByName, Manifest, Piece, StoredFile, by_name, is_valid_file_name, piece_name},
-    protocol::{self, Offer, OfferedFile, Request, read_frame},
+    protocol::{Offer, OfferedFile, Request, read_frame},
     target::Target,
 };
 use anyhow::{Context, Result, bail, ensure};
@@ -125,9 +125,9 @@ fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -
 
 /// Checks that the offer is well formed and belongs to the same database as the existing backups.
 fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Result<()> {
-    let (version, known) = (offer.version, protocol::VERSION);
+    let (version, known) = (offer.version, tollgate_cluster::FORMAT_VERSION);
     ensure!(
-        (1..=known).contains(&version),
+        version == known,
         "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
          tollgate version as the node"
     );

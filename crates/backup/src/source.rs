@@ -69,8 +69,6 @@ impl Source {
         request: &Request,
     ) -> Result<Source> {
         let identity = directory::identity_for_backup(data_dir)?;
-        // Only legacy data directories have a separate schema file.
-        let schema = std::fs::read_to_string(data_dir.join("schema.sql")).unwrap_or_default();
         let existing: ExistingFiles<'_> =
             request.files.iter().map(|file| (file.name.as_str(), file)).collect();
         for _ in 0..ATTEMPTS_MAX {
@@ -93,12 +91,11 @@ impl Source {
                 files.insert(name, segment.file.clone());
             }
             let offer = Offer {
-                version: 1,
+                version: tollgate_cluster::FORMAT_VERSION,
                 taken_us,
                 partitions,
                 cluster_start_ms,
                 identity,
-                schema,
                 files: offered,
             };
             let mut source = Source { offer, files, checksums: BTreeMap::new(), directory, pin, _log: log };
@@ -135,7 +132,6 @@ impl Source {
         }
         let mut missing = 0;
         for (name, bytes) in sizes {
-            self.offer.version = protocol::VERSION;
             // The name of a data file identifies its content.
             if let Some(&file) = existing.get(name.as_str()).filter(|file| file.bytes == bytes) {
                 self.offer.files.push(OfferedFile { file: file.clone(), from: bytes });

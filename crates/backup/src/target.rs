@@ -3,7 +3,7 @@
 
 pub use crate::object_storage::{NotFound, Protected, Retries, Target};
 
-use crate::object_storage;
+use crate::{archive::Archive, object_storage};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use std::{
@@ -100,6 +100,12 @@ impl Directory {
                 Path::new(&name).display()
             );
         }
+
+        // Reject backups with another format version before creating the lock file.
+        if let Ok(existing) = Directory::open_for_read(path) {
+            Archive::open(&existing)?;
+        }
+
         let lock = match RealDisk::lock(path) {
             Ok(lock) => lock,
             Err(error) if error.kind() == ErrorKind::WouldBlock => {

@@ -5,14 +5,13 @@
 //! record. Every log prefix is therefore a consistent state. A restore stops before the first change after
 //! the target time.
 //!
-//! In layout 1, each partition has its own Raft group and the log is cut between records. In later layouts,
-//! all partitions share one group and the log is cut between entries, because a member that is catching up
-//! can write minutes of entries in one record.
+//! The log is cut between entries, because a member that is catching up can write minutes of entries in one
+//! record.
 
 use crate::PointInTime;
 use bytes::Bytes;
 use tollgate_cluster::{
-    consensus::{FOUNDER, GROUP},
+    consensus::FOUNDER,
     log::{GroupAppend, LogStart, Membership, SnapshotMeta},
     replica::FOUNDING_INDEX,
     snapshot::SnapshotHeader,
@@ -38,7 +37,7 @@ pub(crate) struct Timeline {
     until_us: i64,
     /// Time of the last change so far, at or before `until_us`.
     last_change_us: Option<i64>,
-    /// Sequence number of the record at which the shared log last started or was reset; 0 in layout 1.
+    /// Sequence number of the record at which the log last started or was reset.
     first_sequence: u64,
     last_sequence: u64,
     /// Whether a change after `until_us` has been seen.
@@ -89,24 +88,18 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Returns the entries of a log record that the restore includes. Pass the result of
-    /// `Plan::start_records` as `start_records`.
-    pub fn entries(&self, start_records: &[GroupAppend], parts: &[GroupAppend]) -> Vec<GroupAppend> {
-        let within = |part: &GroupAppend| {
-            let start =
-                start_records.iter().find(|start_record| start_record.group == part.group)?.start()?;
-            part.between(start.index, self.end_index)
-        };
-        parts.iter().filter_map(within).collect()
+    /// Returns the entries of a log record that the restore includes.
+    pub fn entries(&self, parts: &[GroupAppend]) -> Vec<GroupAppend> {
+        let start = self.start_record().start().expect("a start record resets the log");
+        parts.iter().filter_map(|part| part.between(start.index, self.end_index)).collect()
     }
 
-    /// Returns the initial record of each group's log, positioned at the lowest index that any of its
-    /// partitions needs.
-    pub fn start_records(&self) -> Vec<GroupAppend> {
-        let mut parts: Vec<_> = self.bases.iter().map(|base| base.start_record.clone()).collect();
-        parts.sort_by_key(|part| (part.group, part.start().map(|start| start.index)));
-        parts.dedup_by_key(|part| part.group);
-        parts
+    /// Returns the initial record of the log, positioned at the lowest index that any partition needs.
+    pub fn start_record(&self) -> &GroupAppend {
+        let records = self.bases.iter().map(|base| &base.start_record);
+        records
+            .min_by_key(|record| record.start().map(|start| start.index))
+            .expect("a database has partitions")
     }
 }
 
@@ -156,11 +149,11 @@ impl Timeline {
         }
         for part in parts {
             for (index, data) in part.blocks() {
-                if let Err(failure) = self.track_timestamps(sequence, part.group, data) {
+                if let Err(failure) = self.track_timestamps(sequence, data) {
                     self.failure.get_or_insert(failure);
                 }
                 match self.seen_us > Some(self.until_us) {
-                    _ if self.ended || part.group != GROUP => {}
+                    _ if self.ended => {}
                     true => self.end_index = self.end_index.min(index),
                     false => self.last_change_us = self.seen_us,
                 }
@@ -168,8 +161,7 @@ impl Timeline {
         }
         let is_late = self.seen_us > Some(self.until_us);
         // The highest index to restore from this record, or `None` if the record is excluded.
-        let last_index =
-            (!self.ended && (!is_late || self.end_index < u64::MAX)).then_some(self.end_index - 1);
+        let last_index = (!self.ended).then_some(self.end_index - 1);
         self.ended |= is_late;
         if last_index.is_some() {
             self.last_sequence = sequence;
@@ -178,9 +170,9 @@ impl Timeline {
             self.last_change_us = self.seen_us;
         }
         for part in parts {
-            // The log is reset after a layout upgrade and after installing snapshots from another node.
+            // The log is reset after installing snapshots from another node.
             let is_reset = self.first_sequence == 0 || part.start().is_some_and(|start| start.reset);
-            if part.group == GROUP && is_reset {
+            if is_reset {
                 self.first_sequence = sequence;
                 for timeline in &mut self.partitions {
                     *timeline = PartitionTimeline {
@@ -189,28 +181,18 @@ impl Timeline {
                     };
                 }
             }
-            for (partition, timeline) in (0..).zip(&mut self.partitions) {
-                if part.group == if self.first_sequence == 0 { partition } else { GROUP } {
-                    timeline.part(part, last_index, self.seen_us);
-                }
+            for timeline in &mut self.partitions {
+                timeline.part(part, last_index, self.seen_us);
             }
         }
     }
 
     /// Advances `seen_us` to the latest block timestamp in an entry.
-    fn track_timestamps(&mut self, sequence: u64, group: u32, data: &Bytes) -> Result<(), TimelineError> {
-        let blocks = if group == GROUP {
-            let parts = round::decode(data, self.partitions.len() as u16);
-            parts
-                .map_err(|error| TimelineError::Round(sequence, error))?
-                .into_iter()
-                .map(|part| part.block)
-                .collect()
-        } else {
-            vec![data.clone()]
-        };
-        for block in &blocks {
-            let block = block::decode(block).map_err(|error| TimelineError::Block(sequence, error))?;
+    fn track_timestamps(&mut self, sequence: u64, data: &Bytes) -> Result<(), TimelineError> {
+        let parts = round::decode(data, self.partitions.len() as u16)
+            .map_err(|error| TimelineError::Round(sequence, error))?;
+        for part in parts {
+            let block = block::decode(&part.block).map_err(|error| TimelineError::Block(sequence, error))?;
             self.seen_us = self.seen_us.max(Some(block.timestamp_us));
         }
         Ok(())

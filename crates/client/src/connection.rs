@@ -16,7 +16,7 @@ use tollgate_schema::{
 /// The identity that a node reports at login.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeId {
-    /// A random ID that all members of a cluster share. Earlier versions report none.
+    /// A random ID that all members of a cluster share. A VoltDB server reports none.
     pub instance: Option<u32>,
     pub host_id: i32,
 }

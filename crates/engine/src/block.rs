@@ -2,19 +2,16 @@
 //!
 //! | Bytes | Field |
 //! |---|---|
-//! | 1 | format version: 1, or 2 if the block changes the catalog |
+//! | 1 | format version |
 //! | 4 | fingerprint of the catalog that the effects refer to, little-endian |
 //! | 8 | partition time after the block, in microseconds since the Unix epoch, little-endian |
 //! | 4 | number of transactions, little-endian |
 //! | rest | effects (see `docs/internals/storage-format.md`) |
 
 use bytes::Bytes;
+use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
 
-/// Format version of a block that does not change the catalog.
-pub const VERSION: u8 = 1;
-/// Format version of a block that changes the catalog. The layout is the same, but releases without support
-/// for these effects report a clear version error.
-pub const VERSION_WITH_CATALOG: u8 = 2;
+const VERSION: u8 = FORMAT_VERSION as u8;
 const HEADER_BYTES: usize = 17;
 
 /// A decoded block.
@@ -32,10 +29,8 @@ pub struct Block {
 pub enum BlockError {
     #[error("a block of {0} bytes is shorter than its header")]
     Short(usize),
-    #[error(
-        "unsupported block format version {0}; this release supports versions up to {VERSION_WITH_CATALOG}"
-    )]
-    Version(u8),
+    #[error(transparent)]
+    Version(#[from] UnsupportedVersion),
 }
 
 /// Reserves a block header at the end of `out`. Append the effects, then call [`finish`].
@@ -51,11 +46,6 @@ pub fn finish(out: &mut [u8], catalog: u32, timestamp_us: i64, transactions: u32
     out[13..17].copy_from_slice(&transactions.to_le_bytes());
 }
 
-/// Marks a finished block as one that changes the catalog.
-pub fn mark_catalog_change(out: &mut [u8]) {
-    out[0] = VERSION_WITH_CATALOG;
-}
-
 /// Decodes a block. Its effects reference `bytes` without copying.
 ///
 /// # Errors
@@ -65,9 +55,7 @@ pub fn decode(bytes: &Bytes) -> Result<Block, BlockError> {
     if bytes.len() < HEADER_BYTES {
         return Err(BlockError::Short(bytes.len()));
     }
-    if !(VERSION..=VERSION_WITH_CATALOG).contains(&bytes[0]) {
-        return Err(BlockError::Version(bytes[0]));
-    }
+    check_version(bytes[0].into())?;
     let read_u32 = |at: usize| u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"));
     Ok(Block {
         catalog: read_u32(1),
@@ -91,9 +79,6 @@ mod tests {
         let block = decode(&bytes).expect("valid block");
         let effects = Bytes::from_static(b"effects");
         assert_eq!(block, Block { catalog: 7, timestamp_us: -5, transactions: 3, effects });
-        let mut other = bytes.to_vec();
-        mark_catalog_change(&mut other);
-        assert_eq!(decode(&Bytes::from(other)), Ok(block));
     }
 
     #[test]
@@ -101,6 +86,9 @@ mod tests {
         for length in 0..HEADER_BYTES {
             assert_eq!(decode(&Bytes::from(vec![VERSION; length])), Err(BlockError::Short(length)));
         }
-        assert_eq!(decode(&Bytes::from(vec![9; HEADER_BYTES])), Err(BlockError::Version(9)));
+        assert_eq!(
+            decode(&Bytes::from(vec![9; HEADER_BYTES])),
+            Err(BlockError::Version(UnsupportedVersion(9)))
+        );
     }
 }

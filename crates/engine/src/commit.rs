@@ -40,7 +40,6 @@ pub(crate) struct OpenBlock {
     pub effects: Vec<u8>,
     /// The fingerprint of the catalog at the start of the block.
     pub fingerprint: u32,
-    pub changes_catalog: bool,
     pub needs_digest: bool,
     pub timestamp_us: i64,
     pub transactions: u32,
@@ -194,8 +193,7 @@ impl Pipeline {
         const HEADERS_BYTES: usize = 32;
         let (written, receipts) = (take(&mut self.written), take(&mut self.receipts));
         let bytes = take(&mut self.open_bytes) + HEADERS_BYTES * written.len();
-        let mut writer =
-            RoundWriter::with_receipts(self.blocks.len() as u16, bytes, std::iter::once(&receipts[..]));
+        let mut writer = RoundWriter::new(self.blocks.len() as u16, bytes, &receipts);
         for id in written.iter() {
             let mut open = take(&mut self.blocks[usize::from(id)]);
             writer.add(id, open.needs_digest, |out| {
@@ -203,9 +201,6 @@ impl Pipeline {
                 block::begin(out);
                 out.append(&mut open.effects);
                 block::finish(&mut out[start..], open.fingerprint, open.timestamp_us, open.transactions);
-                if open.changes_catalog {
-                    block::mark_catalog_change(&mut out[start..]);
-                }
             });
             self.open.ends.extend(open.end.map(|end| (id, end)));
             if open.effects.capacity() <= BUFFER_BYTES_MAX {

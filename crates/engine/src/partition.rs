@@ -24,13 +24,8 @@ use tollgate_procedures::{
     transaction::Decision,
 };
 use tollgate_registry::{Registry, SharedRegistry};
-use tollgate_schema::{
-    catalog::{Catalog, TableId},
-    fingerprint::LegacyCatalogs,
-};
-use tollgate_storage::{
-    CatalogChangeError, EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, tier::DiskError,
-};
+use tollgate_schema::catalog::{Catalog, TableId};
+use tollgate_storage::{EffectError, HistorySlice, ReadSnapshot, Savepoint, Store, tier::DiskError};
 
 pub use tollgate_procedures::abort::panic_text;
 
@@ -50,8 +45,6 @@ pub enum FatalError {
          (fingerprint {found:#010x}, expected {expected:#010x})"
     )]
     Catalog { partition: PartitionId, index: u64, found: u32, expected: u32 },
-    #[error("partition {partition}, log index {index}: {error}")]
-    CatalogChange { partition: PartitionId, index: u64, error: CatalogChangeError },
 }
 
 /// The outcome of a call, for statistics.
@@ -78,12 +71,10 @@ pub struct Partition {
     pub id: PartitionId,
     is_serving: bool,
     store: Store,
-    /// Catalogs for blocks written before the catalog was stored with the data.
-    legacy: Arc<LegacyCatalogs>,
     /// The catalog that expiry and the high watermarks were last updated for.
     catalog: Arc<Catalog>,
-    /// The catalog before the undrained effects, and its fingerprint.
-    block_catalog: (Arc<Catalog>, u32),
+    /// The fingerprint of the catalog that the next block starts with.
+    block_fingerprint: u32,
     /// The number of transactions whose effects have not been drained.
     transactions: u32,
     /// Whether the replicas compare digests after those transactions.
@@ -158,16 +149,15 @@ impl PartitionState {
 
 impl Partition {
     /// Creates a partition from committed state. It accepts no calls until a leader epoch starts.
-    pub fn new(id: PartitionId, state: PartitionState, legacy: Arc<LegacyCatalogs>) -> Partition {
+    pub fn new(id: PartitionId, state: PartitionState) -> Partition {
         let PartitionState { store, position, timestamp_us } = state;
         let committed = store.mark();
         let expiry = Expiry::new(store.catalog());
         Partition {
             id,
             is_serving: false,
-            legacy,
             catalog: store.catalog().clone(),
-            block_catalog: (store.catalog().clone(), store.fingerprint()),
+            block_fingerprint: store.fingerprint(),
             store,
             transactions: 0,
             needs_digest: false,

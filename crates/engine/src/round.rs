@@ -3,9 +3,9 @@
 //!
 //! | Bytes | Field |
 //! |---|---|
-//! | 1 | format version: 3, or 4 with receipts (versions 1 and 2 denote a block) |
+//! | 1 | format version |
 //! | 2 | number of partitions in the database |
-//! | 4 + n | version 4 only: length n, then the [receipts](crate::forwarding) |
+//! | 4 + n | length n, then the [receipts](crate::forwarding) |
 //!
 //! The blocks follow in ascending partition order:
 //!
@@ -19,9 +19,8 @@
 
 use crate::call::PartitionId;
 use bytes::{Buf, Bytes};
+use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
 
-const VERSION: u8 = 3;
-const VERSION_WITH_RECEIPTS: u8 = 4;
 const HEADER_BYTES: usize = 3;
 const PART_HEADER_BYTES: usize = 7;
 
@@ -37,11 +36,8 @@ pub struct Part {
 /// An error decoding a round.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum RoundError {
-    #[error(
-        "unsupported round format version {0}: this release supports versions up to \
-         {VERSION_WITH_RECEIPTS}; upgrade Tollgate"
-    )]
-    Version(u8),
+    #[error(transparent)]
+    Version(#[from] UnsupportedVersion),
     #[error(
         "the log has {found} partitions, but identity.toml specifies {expected}, so the files are from \
          different nodes; restore a backup (`tollgate restore`, docs/operations/backup.md)"
@@ -55,32 +51,15 @@ pub enum RoundError {
 pub struct RoundWriter(Vec<u8>);
 
 impl RoundWriter {
-    /// Starts a round. `capacity` is its estimated size in bytes.
-    pub fn new(partitions: u16, capacity: usize) -> RoundWriter {
-        let mut bytes = Vec::with_capacity(capacity);
-        bytes.push(VERSION);
-        bytes.extend_from_slice(&partitions.to_le_bytes());
-        RoundWriter(bytes)
-    }
+    /// Starts a round with encoded receipts. `capacity` is its estimated size in bytes.
+    pub fn new(partitions: u16, capacity: usize, receipts: &[u8]) -> RoundWriter {
+        let length = u32::try_from(receipts.len()).expect("receipts fit in a WAL record");
 
-    /// Starts a round with encoded receipts. If there are none, it uses version 3, which older nodes can
-    /// read.
-    pub fn with_receipts<'a>(
-        partitions: u16,
-        capacity: usize,
-        receipts: impl Iterator<Item = &'a [u8]>,
-    ) -> RoundWriter {
-        let RoundWriter(mut bytes) = RoundWriter::new(partitions, capacity);
-        let start = HEADER_BYTES + 4;
-        bytes.resize(start, 0);
-        receipts.for_each(|receipts| bytes.extend_from_slice(receipts));
-        match u32::try_from(bytes.len() - start).expect("receipts fit in a WAL record") {
-            0 => bytes.truncate(HEADER_BYTES),
-            length => {
-                bytes[0] = VERSION_WITH_RECEIPTS;
-                bytes[HEADER_BYTES..start].copy_from_slice(&length.to_le_bytes());
-            }
-        }
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.push(FORMAT_VERSION as u8);
+        bytes.extend_from_slice(&partitions.to_le_bytes());
+        bytes.extend_from_slice(&length.to_le_bytes());
+        bytes.extend_from_slice(receipts);
         RoundWriter(bytes)
     }
 
@@ -102,14 +81,11 @@ impl RoundWriter {
 
 /// Returns the encoded receipts of a round.
 pub fn receipts(round: &[u8]) -> &[u8] {
-    match round {
-        [VERSION_WITH_RECEIPTS, _, _, rest @ ..] => split_receipts(rest).unwrap_or_default().0,
-        _ => &[],
-    }
+    round.get(HEADER_BYTES..).and_then(split_receipts).unwrap_or_default().0
 }
 
 fn split_receipts(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let length = bytes.try_get_u32_le().ok().filter(|&length| length > 0)?;
+    let length = bytes.try_get_u32_le().ok()?;
     bytes.split_at_checked(length as usize)
 }
 
@@ -120,19 +96,14 @@ fn split_receipts(mut bytes: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Fails if the round is malformed, has an unsupported version, or was written for a different number of
 /// partitions.
 pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
-    let (found, mut rest) = match bytes[..] {
-        [VERSION, low, high, ref rest @ ..] => (u16::from_le_bytes([low, high]), rest),
-        [VERSION_WITH_RECEIPTS, low, high, ref rest @ ..] => {
-            (u16::from_le_bytes([low, high]), split_receipts(rest).ok_or(RoundError::Malformed)?.1)
-        }
-        [version, ..] if !(VERSION..=VERSION_WITH_RECEIPTS).contains(&version) => {
-            return Err(RoundError::Version(version));
-        }
-        _ => return Err(RoundError::Malformed),
-    };
+    let [version, low, high, ref body @ ..] = bytes[..] else { return Err(RoundError::Malformed) };
+    check_version(version.into())?;
+    let found = u16::from_le_bytes([low, high]);
     if found != partitions {
         return Err(RoundError::Partitions { found, expected: partitions });
     }
+
+    let (_, mut rest) = split_receipts(body).ok_or(RoundError::Malformed)?;
     let mut parts: Vec<Part> = Vec::new();
     while rest.len() >= PART_HEADER_BYTES {
         let (partition, flag, length) = (rest.get_u16_le(), rest.get_u8(), rest.get_u32_le() as usize);
@@ -150,7 +121,7 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
 mod tests {
     use super::*;
 
-    const ENCODED: &[u8] = b"\x03\x04\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
+    const ENCODED: &[u8] = b"\x0a\x04\0\0\0\0\0\x01\0\0\x02\0\0\0ab\x03\0\x01\x01\0\0\0c";
 
     #[test]
     fn round_matches_golden_bytes_and_round_trips() {
@@ -160,7 +131,7 @@ mod tests {
             block: block.into(),
         };
         let parts = vec![part(1, false, "ab"), part(3, true, "c")];
-        let mut writer = RoundWriter::new(4, 0);
+        let mut writer = RoundWriter::new(4, 0, &[]);
         for part in &parts {
             writer.add(part.partition, part.needs_digest, |out| out.extend_from_slice(&part.block));
         }
@@ -169,11 +140,11 @@ mod tests {
     }
 
     #[test]
-    fn receipts_precede_blocks_and_require_version_4() {
-        let header = |receipts: [&[u8]; 2]| RoundWriter::with_receipts(4, 0, receipts.into_iter()).finish();
-        assert_eq!(header([b"", b""]), ENCODED[..3]);
-        assert_eq!(header([b"x", b"yz"]), b"\x04\x04\0\x03\0\0\0xyz"[..]);
-        let round = Bytes::from([&header([b"x", b"yz"])[..], &ENCODED[3..]].concat());
+    fn receipts_precede_blocks() {
+        let header = |receipts: &[u8]| RoundWriter::new(4, 0, receipts).finish();
+        assert_eq!(header(b""), ENCODED[..7]);
+        assert_eq!(header(b"xyz"), b"\x0a\x04\0\x03\0\0\0xyz"[..]);
+        let round = Bytes::from([&header(b"xyz")[..], &ENCODED[7..]].concat());
         assert_eq!(receipts(&round), b"xyz");
         assert_eq!(decode(&round, 4), decode(&ENCODED.into(), 4));
         assert_eq!(decode(&round.slice(..9), 4), Err(RoundError::Malformed));
@@ -182,8 +153,8 @@ mod tests {
     #[test]
     fn invalid_rounds_are_rejected() {
         assert_eq!(decode(&ENCODED.into(), 2), Err(RoundError::Partitions { found: 4, expected: 2 }));
-        assert_eq!(decode(&vec![9, 4, 0].into(), 4), Err(RoundError::Version(9)));
+        assert_eq!(decode(&vec![9, 4, 0].into(), 4), Err(RoundError::Version(UnsupportedVersion(9))));
         assert_eq!(decode(&ENCODED[..ENCODED.len() - 1].into(), 4), Err(RoundError::Malformed));
-        assert_eq!(decode(&[ENCODED, &ENCODED[3..]].concat().into(), 4), Err(RoundError::Malformed));
+        assert_eq!(decode(&[ENCODED, &ENCODED[7..]].concat().into(), 4), Err(RoundError::Malformed));
     }
 }

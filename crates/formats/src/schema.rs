@@ -119,12 +119,6 @@ impl Schema {
             Parsed::Protobuf(_) => Ok(()),
         }
     }
-
-    /// Returns whether both are Avro schemas that encode data identically.
-    pub fn has_same_avro_encoding(&self, other: &Schema) -> bool {
-        let both = (&self.parsed, &other.parsed);
-        matches!(both, (Parsed::Avro(one), Parsed::Avro(other)) if one.root() == other.root())
-    }
 }
 
 /// A reason why the reader schema cannot read data from the writer schema.

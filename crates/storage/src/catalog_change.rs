@@ -183,7 +183,7 @@ impl Store {
         now_us: i64,
         prebuilt: BTreeMap<TableId, StoredTable>,
     ) -> Result<(), CatalogChangeError> {
-        // Skip the check during replay: an older version may have committed a change that is now rejected.
+        // Skip the check during replay, because the leader has already made it.
         if self.is_recording {
             self.check_columns(&next.catalog)?;
             self.validate_tables(&next.catalog, now_us)?;
@@ -223,12 +223,6 @@ impl Store {
             }
         }
         Ok(())
-    }
-
-    /// Switches the catalog without recording undo or effects. Used for data from versions that did not store
-    /// the catalog.
-    pub fn set_catalog_unlogged(&mut self, catalog: &Arc<Catalog>) -> Result<(), CatalogChangeError> {
-        self.switch_catalog(catalog.clone(), BTreeMap::new(), 0).map(drop)
     }
 
     /// Rolls back the most recent catalog change.

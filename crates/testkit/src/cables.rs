@@ -81,13 +81,19 @@ impl Cables {
 /// Reads the handshake and returns the sender's node index, if present, and the bytes consumed. The format is
 /// described in `docs/internals/storage-format.md`.
 fn read_greeting(caller: &mut impl Read) -> io::Result<(Option<usize>, Vec<u8>)> {
+    const CHUNK_HEADER_BYTES: usize = 12;
+
     let mut length = [0; 4];
     caller.read_exact(&mut length)?;
     let mut read = length.to_vec();
     if length != [0xff; 4] {
-        caller.take(u32::from_le_bytes(length).into()).read_to_end(&mut read)?;
+        read.resize(CHUNK_HEADER_BYTES + u32::from_le_bytes(length) as usize, 0);
+        caller.read_exact(&mut read[length.len()..])?;
     }
-    let greeting: Json = serde_json::from_slice(&read[4..]).unwrap_or_default();
+
+    // Within the chunk, the greeting has its own length prefix.
+    let json = read.get(CHUNK_HEADER_BYTES + length.len()..).unwrap_or_default();
+    let greeting: Json = serde_json::from_slice(json).unwrap_or_default();
     Ok((greeting["sender"]["profile"]["name"].as_str().and_then(|name| name.parse().ok()), read))
 }
 

@@ -22,7 +22,7 @@ pub fn leading(registry: &Arc<Registry>, partitions: u16) -> Engine {
 /// Returns a leader engine with one partition for each of `stores`.
 pub fn leading_with_stores(registry: &Arc<Registry>, stores: Vec<Store>) -> Engine {
     let partitions = u16::try_from(stores.len()).expect("the partition count fits in u16");
-    let new_slot = |(store, id)| Partition::new(id, PartitionState::empty(store), Arc::default());
+    let new_slot = |(store, id)| Partition::new(id, PartitionState::empty(store));
     let slots = stores.into_iter().zip(0..).map(new_slot).collect();
     let mut engine = Engine::new(Arc::new(registry.clone().into()), Arc::new(Ring::new(partitions)), slots);
     engine.handle_event(&LogEvent::EpochStart(LeaderEpoch(1))).expect("starting an epoch cannot fail");

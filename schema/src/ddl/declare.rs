@@ -256,6 +256,8 @@ fn merge_table(old: CreateTable, new: &mut CreateTable) {
             new.checks.push(check);
         }
     }
+    // Generate names last, so that they cannot collide with those that are kept.
+    new.checks.sort_by_key(|check| check.name.is_none());
     let names = |key: &super::statement::Key| key.name.as_ref().map(|name| name.text.clone());
     for key in old.keys {
         let is_primary = key.kind == super::statement::KeyKind::Primary;

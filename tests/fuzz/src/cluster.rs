@@ -31,9 +31,6 @@ pub(super) const BLOCK: Decoder = Decoder {
             block::begin(&mut encoded);
             encoded.extend_from_slice(&block.effects);
             block::finish(&mut encoded, block.catalog, block.timestamp_us, block.transactions);
-            if bytes[0] == block::VERSION_WITH_CATALOG {
-                block::mark_catalog_change(&mut encoded);
-            }
             assert_eq!(encoded, bytes, "a block must round-trip");
         }
         outcome_of(decoded)
@@ -58,7 +55,7 @@ pub(super) const ROUND: Decoder = Decoder {
             let (receipts, mut written) = (round::receipts(bytes), Vec::new());
             Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
             assert!(receipts.starts_with(&written), "receipts must round-trip");
-            let mut encoded = RoundWriter::with_receipts(4, 0, [receipts].into_iter());
+            let mut encoded = RoundWriter::new(4, 0, receipts);
             parts.iter().for_each(|part| {
                 encoded.add(part.partition, part.needs_digest, |out| out.extend(&part.block))
             });
@@ -67,14 +64,11 @@ pub(super) const ROUND: Decoder = Decoder {
         outcome_of(decoded)
     },
     seeds: || {
-        let mut round = RoundWriter::new(4, 0);
+        let mut round = RoundWriter::new(4, 0, &[]);
         (1..4).for_each(|partition| round.add(partition, partition == 2, |out| out.extend(b"a block")));
         let mut receipt = Vec::new();
         Receipt { request: 1, step: 2, reply: b"a reply" }.write(&mut receipt);
-        vec![
-            round.finish().into(),
-            RoundWriter::with_receipts(4, 0, [&receipt[..]].into_iter()).finish().into(),
-        ]
+        vec![round.finish().into(), RoundWriter::new(4, 0, &receipt).finish().into()]
     },
     ..BLOCK
 };
@@ -107,13 +101,15 @@ pub(super) const PEER_GREETING: Decoder = Decoder {
             json!({
                 "member": member, "name": "a", "version": "1", "peers": port, "volt": port, "http": port,
                 "kafka": port, "kafka_advertised": port, "schemas_edition": u64::MAX,
+                "cluster_version": 10, "started_ms": 1, "schemas_given_us": 1, "config_checksum": 1,
                 "settings": { "retention": retention, "checksums": { "schema and packs": member } },
             })
         };
         let sender = json!({
             "cluster": 7, "cluster_start_ms": 1, "profile": profile(1), "others": [profile(2)], "names_in_use": ["a"],
+            "epoch": 0, "is_leaderless": false,
         });
-        let greeting = json!({ "protocol": 1, "purpose": { "snapshot": 3 }, "sender": sender });
+        let greeting = json!({ "protocol": 10, "purpose": { "snapshot": 3 }, "sender": sender });
         let opening =
             json!({ "cluster": 7, "service": "volt", "voucher": { "address": "[::1]:1", "user": null } });
         [greeting, opening].map(|message| message.to_string().into_bytes()).into()
@@ -208,7 +204,7 @@ fn log_seeds() -> Vec<Vec<u8>> {
     append(vec![blocks(1, 5, &[&[0xee; 800]])]);
     append(vec![blocks(1, 6, &[b"six"]).with_start(start(2, false))]);
     let [first, second] = SEGMENTS.map(|path| read_file(&disk, path));
-    let golden = include_bytes!("../../../cluster/tests/golden/log-v1.segment").as_slice();
+    let golden = include_bytes!("../../../cluster/tests/golden/log.segment").as_slice();
     let build_input = |repair_flag: u8, first: &[u8], second: &[u8]| {
         [&[repair_flag], &(first.len() as u32).to_le_bytes()[..], first, second].concat()
     };
@@ -253,7 +249,7 @@ pub(super) const SNAPSHOT_FILE: Decoder = Decoder {
         }
         let file = writer.finish().expect("no disk faults are injected").path;
         let file = read_file(&disk, file.to_str().expect("ASCII file name"));
-        let golden = include_bytes!("../../../cluster/tests/golden/v1.snapshot");
+        let golden = include_bytes!("../../../cluster/tests/golden/partition.snapshot");
         vec![[&[0], &file[..]].concat(), [&[1], &file[..]].concat(), [&[1], &golden[..]].concat()]
     },
     dictionary: &[b"TOLLSNAP", b"TSEC", b"TOLLDONE"],

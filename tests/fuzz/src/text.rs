@@ -314,7 +314,7 @@ pub(super) const BACKUP: Decoder = Decoder {
         outcome_of(parsed)
     },
     seeds: || {
-        let contents = include_str!("../../golden/backup-v1.toml");
+        let contents = include_str!("../../golden/manifest.toml");
         vec![contents.rsplit_once("# ").expect("the manifest ends with a checksum").0.as_bytes().to_vec()]
     },
     dictionary: &[

@@ -59,12 +59,11 @@ impl Node {
     fn view(&mut self, copier: &Copier<'_>) -> View<'_> {
         self.now_us += SECOND_US;
         let offer = Offer {
-            version: protocol::VERSION,
+            version: tollgate_cluster::FORMAT_VERSION,
             taken_us: self.now_us,
             partitions: 1,
             cluster_start_ms: 1,
             identity: String::new(),
-            schema: String::new(),
             files: Vec::new(),
         };
         let (mut view, existing) = (View(self, offer), copier.request().files);

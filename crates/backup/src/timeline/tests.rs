@@ -2,31 +2,48 @@
 
 use super::*;
 use rand::{Rng, SeedableRng, rngs::SmallRng};
-use tollgate_cluster::DatabaseId;
+use tollgate_cluster::{DatabaseId, consensus::GROUP};
 
 const PARTITIONS: u16 = 3;
 
 /// A block's partition, log index and timestamp.
 type Change = (u32, u64, i64);
 
-/// A complete log, with snapshots at random positions.
+/// A complete log with one round per record, and snapshots at random positions.
 struct History {
     records: Vec<Vec<Change>>,
     snapshots: Vec<Change>,
 }
 
+/// Returns the index of the last entry before `record`.
+fn index_before(record: usize) -> u64 {
+    FOUNDING_INDEX + record as u64
+}
+
+/// Encodes a round with an empty block for each change.
+fn round_of(partitions: u16, changes: &[Change]) -> Bytes {
+    let mut round = round::RoundWriter::new(partitions, 0, &[]);
+    for &(partition, _, time_us) in changes {
+        round.add(partition as u16, false, |out| {
+            let start = out.len();
+            block::begin(out);
+            block::finish(&mut out[start..], 0, time_us, 1);
+        });
+    }
+    round.finish()
+}
+
 impl History {
     fn new(random: &mut SmallRng) -> History {
-        let (mut indexes, mut times) = ([FOUNDING_INDEX; 3], [0i64; 3]);
+        let mut times = [0i64; 3];
         let (mut records, mut snapshots) = (Vec::new(), Vec::new());
         for number in 0..40 {
             let mut record = Vec::new();
             for group in 0..3 {
                 if random.random_bool(0.4) {
-                    indexes[group] += 1;
                     // Executors read the clock at slightly different times.
                     times[group] = (number * 10 + random.random_range(0..15)).max(times[group] + 1);
-                    record.push((group as u32, indexes[group], times[group]));
+                    record.push((group as u32, index_before(number as usize) + 1, times[group]));
                 }
             }
             for &(group, index, time_us) in record.iter().filter(|_| random.random_bool(0.3)) {
@@ -37,31 +54,16 @@ impl History {
         History { records, snapshots }
     }
 
-    /// Returns the index of a partition's last change before `record`.
-    fn last_index(&self, group: u32, record: usize) -> u64 {
-        let changes = self.records[..record].iter().flatten().filter(|change| change.0 == group);
-        changes.map(|change| change.1).max().unwrap_or(FOUNDING_INDEX)
-    }
-
     /// Returns the parts of `record` in a log that was compacted up to record `from`.
     fn parts(&self, from: usize, record: usize) -> Vec<GroupAppend> {
-        let begins = (0..3).filter(|_| record == from).map(|group| {
-            let index = self.last_index(group, from);
-            let members = Membership::from_voters(&[1]);
-            GroupAppend::from_blocks(group, 1, 0, Vec::new()).with_start(LogStart {
-                reset: false,
-                index,
-                term: 1,
-                members,
-            })
-        });
-        let changes = self.records[record].iter().map(|&(group, index, time_us)| {
-            let mut data = Vec::new();
-            block::begin(&mut data);
-            block::finish(&mut data, 0, time_us, 1);
-            GroupAppend::from_blocks(group, 1, index, vec![Bytes::from(data)])
-        });
-        begins.chain(changes).collect()
+        let round = round_of(PARTITIONS, &self.records[record]);
+        let part = GroupAppend::from_blocks(GROUP, 1, index_before(record) + 1, vec![round]);
+        if record > from {
+            return vec![part];
+        }
+
+        let members = Membership::from_voters(&[1]);
+        vec![part.with_start(LogStart { reset: false, index: index_before(from), term: 1, members })]
     }
 
     fn plan(&self, from: usize, until_us: Option<i64>) -> Result<Plan, TimelineError> {
@@ -91,13 +93,11 @@ impl History {
         let later = |record: &Vec<Change>| record.iter().any(|change| change.2 > until_us);
         let end = self.records[from..].iter().position(later).map_or(self.records.len(), |at| from + at);
         let base = |group| {
-            let available = self.last_index(group, from)..=self.last_index(group, end.max(from));
+            let available = index_before(from)..=index_before(end.max(from));
             let usable =
                 |change: &&Change| change.0 == group && available.contains(&change.1) && change.2 <= until_us;
             let newest = self.snapshots.iter().filter(usable).map(|change| change.1).max();
-            newest
-                .or((self.last_index(group, from) == FOUNDING_INDEX && until_us >= -1)
-                    .then_some(FOUNDING_INDEX))
+            newest.or((index_before(from) == FOUNDING_INDEX && until_us >= -1).then_some(FOUNDING_INDEX))
         };
         (end, (0..3).map(base).collect())
     }
@@ -119,7 +119,7 @@ fn plans_match_reference_model() {
                     let begins =
                         plan.bases.iter().map(|base| base.start_record.start().map(|start| start.index));
                     assert_eq!(begins.collect::<Vec<_>>(), bases, "seed {seed}, until {until_us}");
-                    assert_eq!(plan.last_sequence as usize, if end > from { end } else { 0 });
+                    assert_eq!(plan.last_sequence as usize, history.records.len().min(end + 1));
                     assert!(plan.last_change_us <= until_us && plan.earliest_us <= until_us);
                     assert_eq!(*earliest.get_or_insert(plan.earliest_us), plan.earliest_us);
                 }
@@ -147,15 +147,7 @@ fn default_target_is_the_end_of_the_log() {
 #[test]
 fn catch_up_record_is_split_at_the_target_time() {
     let rounds = |term, offset: u64, times_us: &[i64]| {
-        let round = |time_us: &i64| {
-            let mut round = round::RoundWriter::new(1, 0);
-            round.add(0, false, |out| {
-                let start = out.len();
-                block::begin(out);
-                block::finish(&mut out[start..], 0, *time_us, 1);
-            });
-            round.finish()
-        };
+        let round = |time_us: &i64| round_of(1, &[(0, 0, *time_us)]);
         GroupAppend::from_blocks(GROUP, term, FOUNDING_INDEX + offset, times_us.iter().map(round).collect())
     };
     let initial =
@@ -169,7 +161,7 @@ fn catch_up_record_is_split_at_the_target_time() {
             .zip(&records)
             .for_each(|(sequence, part)| timeline.record(sequence, std::slice::from_ref(part)));
         let plan = timeline.finish().unwrap();
-        let restored = plan.entries(&plan.start_records(), &records[..plan.last_sequence as usize]);
+        let restored = plan.entries(&records[..plan.last_sequence as usize]);
         let spans = restored.iter().filter_map(GroupAppend::span);
         Vec::from_iter(spans.map(|(first, last)| (first - FOUNDING_INDEX, last - FOUNDING_INDEX)))
     };
@@ -181,6 +173,8 @@ fn catch_up_record_is_split_at_the_target_time() {
 #[test]
 fn invalid_block_error_names_the_record() {
     let mut timeline = Timeline::new(1, Vec::new(), 0, None);
-    timeline.record(7, &[GroupAppend::from_blocks(0, 1, 2, vec![Bytes::from_static(b"x")])]);
+    let mut round = round::RoundWriter::new(1, 0, &[]);
+    round.add(0, false, |out| out.push(b'x'));
+    timeline.record(7, &[GroupAppend::from_blocks(GROUP, 1, 2, vec![round.finish()])]);
     assert!(timeline.finish().unwrap_err().to_string().starts_with("log record 7 contains an invalid block"));
 }

@@ -20,7 +20,7 @@ pub const VARIABLE_PREFIX: &str = "TOLLGATE_";
 /// Variables of the client commands and the test suite, without the prefix. They cause no warning.
 const OTHER_VARIABLES: &str = "URL API_KEY API_KEY_FILE USER PASSWORD PASSWORD_FILE CA_FILE CERTIFICATE_FILE \
     KEY_FILE HISTORY_FILE DATASETS FAILOVERS FUZZ_CORPUS FUZZ_SECONDS FUZZ_TRACE RUNS SEED SEEDS \
-    WRITE_GOLDEN XTASK CONSOLE_DIR";
+    XTASK CONSOLE_DIR";
 
 /// A key that was set from the environment. The value is omitted because it may be a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]

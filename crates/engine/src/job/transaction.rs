@@ -312,25 +312,21 @@ impl Job {
         if !scope.set.contains(home) {
             return Err(Restart::With(PartitionSet::one(home)));
         }
-        // Early versions stored all multi-partition replies in partition 0.
-        let legacy = (home != 0 && call.target == Target::All && self.is_all(scope)).then_some(0);
-        for id in std::iter::once(home).chain(legacy) {
-            let store = self.partition(id).store();
-            match idempotency::find(store, &registered.procedure.name, key, request.parameters()) {
-                KeyState::Unused => {}
-                KeyState::Reply(reply) => {
-                    reply.write(&mut self.replies.bytes, call.handle);
-                    self.replies.close_frame(&batch.sink, batch.received_us);
-                    batch.sink.on_duplicate(call.handle);
-                    return Ok(Some(CallOutcome::Duplicate));
-                }
-                KeyState::Conflict => {
-                    self.replies.fail(batch, call, Failure::new(FailureKind::KeyReused, idempotency::REUSED));
-                    return Ok(Some(CallOutcome::Failed));
-                }
+
+        let store = self.partition(home).store();
+        match idempotency::find(store, &registered.procedure.name, key, request.parameters()) {
+            KeyState::Unused => Ok(None),
+            KeyState::Reply(reply) => {
+                reply.write(&mut self.replies.bytes, call.handle);
+                self.replies.close_frame(&batch.sink, batch.received_us);
+                batch.sink.on_duplicate(call.handle);
+                Ok(Some(CallOutcome::Duplicate))
+            }
+            KeyState::Conflict => {
+                self.replies.fail(batch, call, Failure::new(FailureKind::KeyReused, idempotency::REUSED));
+                Ok(Some(CallOutcome::Failed))
             }
         }
-        Ok(None)
     }
 }
 

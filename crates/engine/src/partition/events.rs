@@ -11,7 +11,7 @@ use crate::{
     round::Part,
 };
 use bytes::Bytes;
-use std::{mem::take, sync::Arc};
+use std::mem::take;
 use tollgate_cluster::{consensus::LeaderEpoch, planted_bug::PlantedBug, replica::Position};
 use tollgate_storage::{Savepoint, SliceCursor, tier::DiskError};
 
@@ -32,14 +32,13 @@ impl Partition {
     /// it commits.
     pub(crate) fn drain_into(&mut self, block: &mut OpenBlock) -> WatermarkAdvance {
         if block.transactions == 0 {
-            block.fingerprint = self.block_catalog.1;
+            block.fingerprint = self.block_fingerprint;
         }
         if block.effects.is_empty() && self.store.effect_bytes() > limits::ROUND_CUT_BYTES {
             block.effects = self.store.take_effects();
         }
         self.store.drain_effects_into(&mut block.effects);
         self.drained = self.store.mark();
-        block.changes_catalog |= !Arc::ptr_eq(&self.block_catalog.0, self.store.catalog());
         block.needs_digest |= take(&mut self.needs_digest);
         block.transactions += take(&mut self.transactions);
         (block.timestamp_us, block.end) = (self.last_timestamp_us, Some(self.drained));
@@ -112,8 +111,9 @@ impl Partition {
         let (partition, index) = (self.id, position.index);
         let Block { catalog, timestamp_us, effects, .. } =
             block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
-        if catalog != self.store.fingerprint() {
-            self.adopt_legacy_catalog(catalog, index)?;
+        let expected = self.store.fingerprint();
+        if catalog != expected {
+            return Err(FatalError::Catalog { partition, index, found: catalog, expected });
         }
         DiskError::catch(|| self.store.apply(&effects))
             .map_err(|error| FatalError::Disk { partition, index, error })?
@@ -130,22 +130,9 @@ impl Partition {
         Ok(())
     }
 
-    /// Switches to the legacy catalog with fingerprint `found`. Early releases recorded a catalog change only
-    /// as a different fingerprint in the block.
-    #[cold]
-    fn adopt_legacy_catalog(&mut self, found: u32, index: u64) -> Result<(), FatalError> {
-        let (partition, expected) = (self.id, self.store.fingerprint());
-        let catalog = self.legacy.find(found);
-        let catalog = catalog.ok_or(FatalError::Catalog { partition, index, found, expected })?;
-        let result = self.store.set_catalog_unlogged(&catalog);
-        result.map_err(|error| FatalError::CatalogChange { partition, index, error })
-    }
-
     /// Records the current catalog as the one that the next block starts with.
     fn begin_block(&mut self) {
-        if !Arc::ptr_eq(&self.block_catalog.0, self.store.catalog()) {
-            self.block_catalog = (self.store.catalog().clone(), self.store.fingerprint());
-        }
+        self.block_fingerprint = self.store.fingerprint();
     }
 
     fn install(&mut self, state: PartitionState) {
@@ -159,7 +146,7 @@ impl Partition {
             digest_publisher,
             sessions_max,
             is_serving: self.is_serving,
-            ..Partition::new(self.id, state, self.legacy.clone())
+            ..Partition::new(self.id, state)
         };
         self.publish_all_high_watermarks();
     }

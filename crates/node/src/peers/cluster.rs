@@ -37,7 +37,6 @@ use tollgate_cluster::consensus::{
 };
 use tollgate_config::{Config, limits};
 use tollgate_engine::{engine::Engine, expiry::Retention};
-use tollgate_registry::schema_change::CONFIGURED_AT_START;
 use tollgate_sys::{clock, tls::Stream};
 
 const LEADER_WAIT_MAX: Duration = Duration::from_millis(limits::LEADER_WAIT_MAX_MS);
@@ -488,7 +487,7 @@ impl Cluster {
     pub fn schemas_given_us(&self) -> Option<i64> {
         let roster = self.roster.lock();
         let newest = roster.newest().unwrap_or(&self.own);
-        let given_us = roster.given_us(newest).unwrap_or(CONFIGURED_AT_START);
+        let given_us = roster.given_us(newest);
         newest.settings.has_same_schemas(&self.own.settings).then_some(given_us)
     }
 

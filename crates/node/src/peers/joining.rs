@@ -25,6 +25,7 @@ const NAME_ATTEMPTS_MAX: u32 = 8;
 /// Makes this node the first member of a new cluster, keeping any existing data. Existing data starts a new
 /// epoch. A server running on the directory notices the change within a second.
 pub fn init_cluster(config: &Config) -> Result<()> {
+    directory::check_format(&config.data_dir)?;
     config.check_cluster()?;
     ensure!(
         config.cluster.is_enabled(),

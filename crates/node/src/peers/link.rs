@@ -1,7 +1,7 @@
 //! Peer connections: optional TLS, length-prefixed messages, and the greeting in which each side identifies
 //! itself. The wire format is described in `docs/internals/storage-format.md`.
 
-use super::{epoch::Lineage, handshake::Handshake, profile::Profile};
+use super::{epoch::Lineage, profile::Profile};
 use anyhow::{Context, Result};
 use bytes::{Buf, Bytes, BytesMut};
 use rustls::pki_types::ServerName;
@@ -14,12 +14,11 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tollgate_cluster::{FORMAT_VERSION, UnsupportedVersion, check_version};
 use tollgate_config::{PeerTlsConfig, limits};
 use tollgate_engine::call::PartitionId;
 use tollgate_sys::tls::{self, Checksummed, ClientCertificates, Reloadable, Stream};
 
-/// Version of the peer protocol.
-const PROTOCOL: u32 = 1;
 /// Timeout for connecting and exchanging greetings.
 pub(super) const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after which the kernel drops a connection with unacknowledged data. Without it, exponential
@@ -29,6 +28,9 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const KEEPALIVE: TcpKeepalive = TcpKeepalive::new().with_time(TCP_USER_TIMEOUT);
 const READ_BYTES: usize = 256 << 10;
 
+const NOT_A_PEER: &str = "invalid peer message; check that the address is the peer's cluster.listen and that \
+                          [cluster.tls] matches";
+
 /// The first message in each direction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Greeting {
@@ -36,7 +38,7 @@ pub(super) struct Greeting {
     pub(super) purpose: Purpose,
     /// `None` if the sender is not in a cluster.
     pub(super) sender: Option<Introduction>,
-    /// `None` if the sender is not a running server, or runs an older version.
+    /// `None` if the sender is not a running server.
     pub(super) lineage: Option<Lineage>,
 }
 
@@ -44,15 +46,13 @@ pub(super) struct Greeting {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Introduction {
     pub(super) cluster: u64,
-    #[serde(default)]
     pub(super) epoch: u64,
     pub(super) cluster_start_ms: i64,
     pub(super) profile: Profile,
     pub(super) others: Vec<Profile>,
     /// The names of the live members.
     pub(super) names_in_use: Vec<String>,
-    /// True if the node knows of no leader. Earlier versions omit it.
-    #[serde(default)]
+    /// True if the node knows of no leader.
     pub(super) is_leaderless: bool,
 }
 
@@ -69,7 +69,7 @@ pub(super) enum Purpose {
 
 impl Greeting {
     pub(super) fn new(purpose: Purpose, sender: Option<Introduction>) -> Greeting {
-        Greeting { protocol: PROTOCOL, purpose, sender, lineage: None }
+        Greeting { protocol: FORMAT_VERSION, purpose, sender, lineage: None }
     }
 
     pub(super) fn with_lineage(self, lineage: Lineage) -> Greeting {
@@ -145,12 +145,26 @@ fn configure_socket(stream: TcpStream) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// Rejects a connection that starts with another protocol, which would otherwise be reported as corruption.
+async fn check_framing(socket: &TcpStream) -> io::Result<()> {
+    let mut start = [0; 8];
+    socket.peek(&mut start).await?;
+
+    let mut rest = &start[..];
+    if rest.get_u32_le() as usize > size_of::<u32>() + limits::PEER_GREETING_BYTES_MAX {
+        return Err(invalid(NOT_A_PEER));
+    }
+    // Only version 1 sends its JSON greeting outside a checksummed chunk.
+    if rest == br#"{"pr"# {
+        return Err(invalid(UnsupportedVersion(1)));
+    }
+    Ok(())
+}
+
 /// A peer connection that carries length-prefixed messages.
 pub struct Link {
     stream: Stream,
     buffer: BytesMut,
-    /// Set until checksums have been negotiated. Always `None` with TLS.
-    handshake: Option<Handshake>,
 }
 
 /// Appends the output of `write` with a length prefix.
@@ -168,20 +182,11 @@ pub(super) fn invalid(reason: impl ToString) -> io::Error {
 
 impl Link {
     pub fn new(stream: Stream) -> Link {
-        Link { stream, buffer: BytesMut::new(), handshake: None }
+        Link { stream, buffer: BytesMut::new() }
     }
 
     fn without_tls(socket: TcpStream) -> Link {
-        let stream = Stream::Checksummed(Box::new(Checksummed::new(socket)));
-        Link { handshake: Some(Handshake::default()), ..Link::new(stream) }
-    }
-
-    fn enable_checksums_if_agreed(&mut self) {
-        if self.handshake.take_if(|handshake| handshake.is_agreed()).is_some()
-            && let Stream::Checksummed(stream) = &mut self.stream
-        {
-            stream.enable(&self.buffer.split());
-        }
+        Link::new(Stream::Checksummed(Box::new(Checksummed::new(socket))))
     }
 
     /// Returns the underlying stream for use with another protocol. Fails if the peer has already sent more
@@ -194,14 +199,21 @@ impl Link {
     }
 
     async fn greet(mut self, greeting: &Greeting) -> io::Result<(Link, Greeting)> {
-        self.send_json(greeting).await?;
-        match self.receive_json::<Greeting>().await? {
-            other @ Greeting { protocol: PROTOCOL, .. } => Ok((self, other)),
-            other => Err(invalid(format!(
-                "peer uses protocol version {}, but this node uses {PROTOCOL}",
-                other.protocol
-            ))),
+        /// The part of a greeting that is the same in all versions.
+        #[derive(Deserialize)]
+        struct Versioned {
+            protocol: u32,
         }
+
+        self.send_json(greeting).await?;
+        if matches!(self.stream, Stream::Checksummed(_)) {
+            check_framing(self.stream.socket()).await?;
+        }
+
+        let message = self.receive(limits::PEER_GREETING_BYTES_MAX).await?;
+        let Versioned { protocol } = serde_json::from_slice(&message).map_err(invalid)?;
+        check_version(protocol).map_err(invalid)?;
+        Ok((self, serde_json::from_slice(&message).map_err(invalid)?))
     }
 
     /// Sends messages encoded by [`put_message`].
@@ -212,12 +224,10 @@ impl Link {
 
     /// Sends `value` as one JSON message.
     pub async fn send_json(&mut self, value: &impl Serialize) -> io::Result<()> {
-        let (mut json, mut message) = (serde_json::to_vec(value)?, Vec::new());
-        self.handshake.iter_mut().for_each(|handshake| handshake.add_checksum(&mut json));
+        let json = serde_json::to_vec(value)?;
+        let mut message = Vec::new();
         put_message(&mut message, |out| out.extend(json));
-        self.send(&message).await?;
-        self.enable_checksums_if_agreed();
-        Ok(())
+        self.send(&message).await
     }
 
     /// Receives one JSON message, subject to the size limit of a greeting.
@@ -227,8 +237,6 @@ impl Link {
 
     pub(super) async fn receive_long_json<T: DeserializeOwned>(&mut self, bytes_max: usize) -> io::Result<T> {
         let message = self.receive(bytes_max).await?;
-        self.handshake.iter_mut().try_for_each(|handshake| handshake.verify(&message))?;
-        self.enable_checksums_if_agreed();
         serde_json::from_slice(&message).map_err(invalid)
     }
 
@@ -255,14 +263,38 @@ impl Link {
         let Some((length, rest)) = self.buffer.split_first_chunk() else { return Ok(None) };
         let length = u32::from_le_bytes(*length) as usize;
         if length > bytes_max {
-            return Err(invalid(
-                "invalid peer message; check that the address is the peer's cluster.listen and that \
-                 [cluster.tls] matches",
-            ));
+            return Err(invalid(NOT_A_PEER));
         }
         Ok((length <= rest.len()).then(|| {
             self.buffer.advance(4);
             self.buffer.split_to(length).freeze()
         }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tokio::net::TcpListener;
+
+    /// Returns the error for a peer that sends a greeting of version `protocol` on the link that `open` creates.
+    async fn rejection(open: fn(TcpStream) -> Link, protocol: u32) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut peer = open(TcpStream::connect(listener.local_addr().unwrap()).await.unwrap());
+        peer.send_json(&serde_json::json!({ "protocol": protocol })).await.unwrap();
+
+        let (socket, _) = listener.accept().await.unwrap();
+        let greeting = Greeting::new(Purpose::Nothing, None);
+        Connector(None).accept(socket, &greeting).await.map(drop).unwrap_err().to_string()
+    }
+
+    #[tokio::test]
+    async fn peers_of_other_versions_are_rejected() {
+        let without_checksums = |socket| Link::new(Stream::Plain(socket));
+        assert_eq!(rejection(without_checksums, 1).await, UnsupportedVersion(1).to_string());
+
+        for version in [1, FORMAT_VERSION + 1] {
+            assert_eq!(rejection(Link::without_tls, version).await, UnsupportedVersion(version).to_string());
+        }
     }
 }

@@ -21,7 +21,6 @@ pub mod cluster;
 pub mod digests;
 mod epoch;
 pub mod forwarding;
-mod handshake;
 pub mod joining;
 pub mod link;
 pub mod profile;

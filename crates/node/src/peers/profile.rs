@@ -14,7 +14,7 @@ use tollgate_sys::clock;
 
 /// Incremented by each release that writes log entries the previous release cannot read. See
 /// `docs/operations/upgrade.md`.
-const CLUSTER_VERSION: u32 = 6;
+const CLUSTER_VERSION: u32 = 10;
 
 /// A node's advertised metadata, fixed for the lifetime of its process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,11 +22,9 @@ pub struct Profile {
     pub member: u64,
     pub name: String,
     pub version: String,
-    /// The highest cluster version that the node supports, or 0 if it predates cluster versions.
-    #[serde(default)]
+    /// The highest cluster version that the node supports.
     pub cluster_version: u32,
     /// Process start time, in milliseconds since the Unix epoch.
-    #[serde(default)]
     pub started_ms: i64,
     pub peers: Endpoint,
     pub volt: Endpoint,
@@ -39,13 +37,10 @@ pub struct Profile {
     /// above that of every known node.
     pub(crate) schemas_edition: u64,
     /// The time at which any known node first started with these schema and pack files, in microseconds since
-    /// the Unix epoch. `None` if the files were first loaded by a version that did not record it.
-    #[serde(default)]
-    pub schemas_given_us: Option<i64>,
-    /// Checksum of the [`DataConfig`] in the node's configuration file. `None` for versions that do not
-    /// replicate it.
-    #[serde(default)]
-    pub(crate) config_checksum: Option<u32>,
+    /// the Unix epoch.
+    pub schemas_given_us: i64,
+    /// Checksum of the [`DataConfig`] in the node's configuration file.
+    pub(crate) config_checksum: u32,
 }
 
 /// A host and port. The host name is resolved on every use.
@@ -90,8 +85,8 @@ impl Profile {
             kafka_advertised: advertised.unwrap_or_else(|| endpoint(ports.kafka)),
             settings: DataSettings::new(config, registry),
             schemas_edition: 0,
-            schemas_given_us: None,
-            config_checksum: Some(DataConfig::from_config(config).checksum()),
+            schemas_given_us: 0,
+            config_checksum: DataConfig::from_config(config).checksum(),
         }
     }
 }
@@ -110,14 +105,18 @@ pub(super) const TOKEN_KEY: &str = "token_key_file";
 
 impl DataSettings {
     pub fn new(config: &Config, registry: &Registry) -> DataSettings {
-        let exports = config
-            .export
-            .iter()
-            .map(|e| (&e.name, &e.streams, e.mode(), e.format(), &e.topic_prefix, &e.topics));
-        // This string is empty without Parquet exports, so the checksum matches that of versions that predate
-        // them.
-        let lakes = config.export.iter().filter(|e| e.is_lake());
-        let lakes: String = lakes.map(|e| format!("{:?}", (&e.tables, e.tables_every_ms))).collect();
+        let exports = config.export.iter().map(|export| {
+            let tables = export.is_lake().then_some((&export.tables, export.tables_every_ms));
+            (
+                &export.name,
+                &export.streams,
+                export.mode(),
+                export.format(),
+                &export.topic_prefix,
+                &export.topics,
+                tables,
+            )
+        });
         let users: Vec<_> = config.users.iter().map(|user| (&user.name, &user.roles)).collect();
         let token_key = settings::token_key(config).ok().flatten().map(|key| key.fingerprint());
         let parts = [
@@ -127,7 +126,7 @@ impl DataSettings {
             (TOKEN_KEY, token_key.unwrap_or_default()),
             ("limits.stream_rows", config.limits.stream_rows.to_string()),
             ("[sessions]", format!("{} {}", config.sessions.keep_hours, config.sessions.rows)),
-            ("[[export]]", format!("{:?}{lakes}", exports.collect::<Vec<_>>())),
+            ("[[export]]", format!("{:?}", exports.collect::<Vec<_>>())),
             ("[[kafka.topics]]", format!("{:?}", config.kafka.topics)),
             ("[[users]]", format!("{users:?} {:?}", config.kafka.sasl)),
             ("security.groups", format!("{:?}", config.security.groups)),

@@ -27,7 +27,6 @@ pub struct NodeReport {
     pub view: MemberView,
     pub version: String,
     /// The highest cluster version that the node supports.
-    #[serde(default)]
     pub cluster_version: u32,
     /// The HTTP address, as `host:port`.
     pub http: String,

@@ -33,7 +33,7 @@ impl Roster {
     /// Adds this node's profile at startup, and fills in the edition and timestamp of its schema files.
     pub(super) fn register_local(&mut self, own: &mut Profile) {
         let is_same = |other: &&Profile| other.settings.has_same_schemas(&own.settings);
-        let started_us = Some(own.started_ms * 1000);
+        let started_us = own.started_ms.saturating_mul(1000);
         (own.schemas_edition, own.schemas_given_us) = match self.get(own.member).zip(self.newest()) {
             Some((before, _)) if is_same(&before) => (before.schemas_edition, before.schemas_given_us),
             Some((_, newest)) => {
@@ -42,8 +42,8 @@ impl Roster {
                 // the node was down during an earlier change.
                 let newest_us = self.given_us(newest);
                 let matching = self.all().filter(is_same).map(|other| self.given_us(other));
-                let earliest_us = matching.filter(|given_us| *given_us >= newest_us).min().flatten();
-                (newest.schemas_edition.saturating_add(1), earliest_us.or(started_us))
+                let earliest_us = matching.filter(|given_us| *given_us >= newest_us).min();
+                (newest.schemas_edition.saturating_add(1), earliest_us.unwrap_or(started_us))
             }
             None => (0, started_us),
         };
@@ -76,11 +76,14 @@ impl Roster {
 
     /// Returns the earliest time at which any node had the schema files of `node`. Nodes that received the
     /// files without knowing of each other share an edition.
-    pub(super) fn given_us(&self, node: &Profile) -> Option<i64> {
+    pub(super) fn given_us(&self, node: &Profile) -> i64 {
         let is_match = |other: &&Profile| {
             other.schemas_edition == node.schemas_edition && other.settings.has_same_schemas(&node.settings)
         };
-        self.all().filter(is_match).filter_map(|profile| profile.schemas_given_us).min()
+        self.all()
+            .filter(is_match)
+            .map(|profile| profile.schemas_given_us)
+            .fold(node.schemas_given_us, i64::min)
     }
 
     pub(super) fn all(&self) -> impl Iterator<Item = &Profile> {
@@ -99,6 +102,7 @@ mod tests {
         let retention = json!({ "stream_rows": 1, "sessions_us": 1, "exports": [] });
         let profile = json!({
             "member": member, "name": "n", "version": "1", "started_ms": started_ms, "schemas_edition": 0,
+            "cluster_version": 10, "schemas_given_us": 0, "config_checksum": 0,
             "peers": port, "volt": port, "http": port, "kafka": port, "kafka_advertised": port,
             "settings": { "retention": retention, "checksums": { "schema and packs": schemas } },
         });
@@ -106,7 +110,7 @@ mod tests {
     }
 
     fn newest_given_ms(roster: &Roster) -> Option<i64> {
-        roster.given_us(roster.newest()?).map(|given_us| given_us / 1000)
+        Some(roster.given_us(roster.newest()?) / 1000)
     }
 
     #[test]

@@ -18,7 +18,6 @@ use crate::{
     runtime::{
         backpressure::Backpressure,
         directory::{self, MemberIdentity},
-        disk_tier,
         snapshot_files::SnapshotDirectory,
         snapshot_thread,
         thread::{guarded, join, spawn},
@@ -91,8 +90,6 @@ struct Transport {
     send_queues: Arc<SendQueues>,
     /// The tasks that maintain the outgoing connections, by member ID. Dropping an entry aborts its tasks.
     senders: Mutex<BTreeMap<u64, JoinSet<()>>>,
-    /// The last member that was rejected because of its release.
-    last_rejected: Mutex<Option<u64>>,
 }
 
 impl PeersThread {
@@ -127,7 +124,6 @@ impl PeersThread {
             retention,
             send_queues,
             senders: Mutex::default(),
-            last_rejected: Mutex::default(),
         });
         let admission = Admission::start()?;
         let (stop, stopped) = oneshot::channel();
@@ -204,16 +200,6 @@ impl Transport {
         let sender = greeting.sender.filter(|sender| Some(&sender.cluster) == self.cluster.id.get())?;
         let member =
             Some(sender.profile.member).filter(|&member| member != self.cluster.own.member && member != 0)?;
-        // As the leader, an earlier release would miss list entries and leave entity copies stale.
-        if sender.profile.cluster_version < disk_tier::CLUSTER_VERSION
-            && directory::is_upgraded(&self.config.data_dir)
-        {
-            if self.last_rejected.lock().replace(member) != Some(member) {
-                let node = sender.profile.name;
-                tracing::warn!(node, "rejected a peer whose release is too old for this cluster; upgrade it");
-            }
-            return None;
-        }
         self.cluster.roster.lock().learn(sender.profile, sender.others);
         self.connect_to_roster();
         Some(member)

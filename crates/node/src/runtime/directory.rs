@@ -7,31 +7,23 @@ use std::{
     io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt},
     path::{Path, PathBuf},
-    sync::Arc,
     time::UNIX_EPOCH,
 };
-use tollgate_cluster::DatabaseId;
+use tollgate_cluster::{DatabaseId, FORMAT_VERSION, UnsupportedVersion, check_version};
 use tollgate_config::Config;
 use tollgate_registry::Registry;
-use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_sys::clock;
 
 /// The contents of `identity.toml`, written when the database is created.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Identity {
-    /// Version of the directory layout.
+    /// The format version.
     version: u32,
     partitions: u16,
     cluster_start_ms: i64,
     /// In a restored directory, the epoch of the cluster that was backed up.
-    #[serde(default, skip_serializing_if = "is_zero")]
     epoch: u64,
-}
-
-/// Omits a zero epoch, so that older versions can read the file until an epoch is started.
-fn is_zero(epoch: &u64) -> bool {
-    *epoch == 0
 }
 
 /// The contents of `cluster.toml`, written once when the node initializes or joins a cluster. Backups omit
@@ -46,7 +38,6 @@ pub struct MemberIdentity {
     /// The creation time of the joined cluster's database. `None` on the node that initialized the cluster.
     pub cluster_start_ms: Option<i64>,
     /// The cluster epoch; 0 for a cluster that was initialized without data.
-    #[serde(default, skip_serializing_if = "is_zero")]
     pub epoch: u64,
 }
 
@@ -188,11 +179,6 @@ fn creation_time(file: &File) -> io::Result<Vec<u8>> {
     Ok(since_1970.map_or_else(Vec::new, |time| format!("{}\n", time.as_nanos()).into_bytes()))
 }
 
-/// The current layout version. In version 1, each partition had its own Raft group. In version 2, each
-/// partition had a copy of the lists, and there were no entity copies.
-const VERSION: u32 = 3;
-/// The layout version until [`finish_upgrade`] is called.
-const COMPATIBLE_VERSION: u32 = 2;
 const IDENTITY: &str = "identity.toml";
 const TOKEN_KEY_FINGERPRINT: &str = "token-key-fingerprint";
 
@@ -274,6 +260,8 @@ impl DataDirectory {
     /// Fails if the directory is missing, in use, incomplete, or inconsistent with the configuration.
     pub fn open(config: &Config) -> Result<DataDirectory> {
         let path = config.data_dir.clone();
+        check_format(&path)?;
+
         if is_unused(&path)? {
             ensure!(
                 config.create_data_dir,
@@ -297,12 +285,7 @@ impl DataDirectory {
             let joined_start_ms = member.as_ref().and_then(|member| member.cluster_start_ms);
             write_identity(&path, config.partitions, joined_start_ms.unwrap_or(clock::wall_us() / 1000))?;
         }
-        let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&path)?;
-        ensure!(
-            (1..=VERSION).contains(&version),
-            "{}: unsupported layout version {version}; this binary supports up to {VERSION}",
-            path.display()
-        );
+        let Identity { partitions, cluster_start_ms, .. } = read_identity(&path)?;
         ensure!(
             partitions == config.partitions,
             "{0} was created with {partitions} partitions, but the configuration specifies {1}; set \
@@ -336,12 +319,8 @@ impl DataDirectory {
         self.is_new
     }
 
-    /// Records that the WAL exists and uses the current layout. From now on, a missing WAL is an error.
+    /// Records that the WAL exists. From now on, a missing WAL is an error.
     pub fn mark_log_started(&self) -> Result<()> {
-        let Identity { version, partitions, cluster_start_ms, .. } = read_identity(&self.path)?;
-        if version < COMPATIBLE_VERSION {
-            write_identity(&self.path, partitions, cluster_start_ms)?;
-        }
         match fs::remove_file(self.path.join(NEW)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => File::open(&self.path).and_then(|directory| directory.sync_all()),
@@ -356,17 +335,6 @@ impl DataDirectory {
     pub fn snapshots(&self) -> PathBuf {
         self.path.join("snapshots")
     }
-
-    /// Returns the schema from `schema.sql`, which early versions used before the data contained its own
-    /// schema.
-    pub fn legacy_schema(&self) -> Option<Arc<Catalog>> {
-        legacy_schema(&self.path)
-    }
-}
-
-/// See [`DataDirectory::legacy_schema`].
-pub fn legacy_schema(data_dir: &Path) -> Option<Arc<Catalog>> {
-    ddl::parse(&fs::read_to_string(data_dir.join("schema.sql")).ok()?).ok().map(Arc::new)
 }
 
 /// Writes a file atomically and durably, by renaming a temporary file.
@@ -389,6 +357,24 @@ fn lock(directory: &Path) -> Result<File> {
         }
         Err(TryLockError::Error(error)) => Err(error).context("cannot lock the data directory"),
     }
+}
+
+/// Rejects a database with another format version. Call this before reading or writing anything else in the
+/// directory. A missing or corrupt identity is reported when the database is opened.
+pub fn check_format(directory: &Path) -> Result<()> {
+    let identity = fs::read_to_string(directory.join(IDENTITY)).unwrap_or_default();
+    check_toml_version(&identity)
+        .with_context(|| format!("cannot open the data directory {}", directory.display()))
+}
+
+/// Checks the `version` key of a TOML file, if it has one. The other keys depend on the version.
+pub fn check_toml_version(text: &str) -> Result<(), UnsupportedVersion> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: u32,
+    }
+
+    toml::from_str(text).map_or(Ok(()), |file: Versioned| check_version(file.version))
 }
 
 fn read_identity(directory: &Path) -> Result<Identity> {
@@ -447,29 +433,13 @@ fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) 
 }
 
 fn write_identity(directory: &Path, partitions: u16, cluster_start_ms: i64) -> Result<()> {
-    let identity = Identity { version: COMPATIBLE_VERSION, partitions, cluster_start_ms, epoch: 0 };
+    let identity = Identity { version: FORMAT_VERSION, partitions, cluster_start_ms, epoch: 0 };
     write(directory, &directory.join(IDENTITY), &toml::to_string(&identity)?)
 }
 
 /// Writes the identity of a new database whose log and snapshots already exist.
 pub fn write_new_identity(directory: &Path, partitions: u16) -> Result<()> {
-    write_identity(directory, partitions, clock::wall_us() / 1000)?;
-    finish_upgrade(directory)
-}
-
-/// Records the current layout version, so that earlier releases reject the directory instead of misreading
-/// it. A cluster member can be downgraded until all members are upgraded, so it must not call this earlier.
-pub fn finish_upgrade(directory: &Path) -> Result<()> {
-    let identity = read_identity(directory)?;
-    if identity.version == VERSION {
-        return Ok(());
-    }
-    write(directory, &directory.join(IDENTITY), &toml::to_string(&Identity { version: VERSION, ..identity })?)
-}
-
-/// Returns whether [`finish_upgrade`] has been called.
-pub fn is_upgraded(directory: &Path) -> bool {
-    read_identity(directory).is_ok_and(|identity| identity.version == VERSION)
+    write_identity(directory, partitions, clock::wall_us() / 1000)
 }
 
 /// Returns whether the WAL has a segment, which is true of every database that has ever been served.

@@ -34,9 +34,6 @@ use tollgate_sys::{clock, usage};
 
 pub use tollgate_lsm::verify as verify_file;
 
-/// The first cluster version whose members can load snapshots with data files.
-pub const CLUSTER_VERSION: u32 = 4;
-
 /// The block cache may use one part in this many of the memory limit.
 const BLOCK_CACHE_DIVISOR: u64 = 32;
 /// Size of the entries that a flush writes between two calls to its throttle.

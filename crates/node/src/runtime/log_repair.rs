@@ -1,9 +1,52 @@
-//! Repair of a WAL whose corrupt records are covered by snapshots.
+//! Opens the WAL, and repairs it if its corrupt records are covered by snapshots.
 
-use anyhow::Result;
+use super::recover::Recovery;
+use anyhow::{Context, Result};
 use std::path::Path;
-use tollgate_cluster::{DatabaseId, consensus::GROUP, log::Repair, snapshot};
+use tollgate_cluster::{
+    DatabaseId,
+    consensus::GROUP,
+    log::{self, LogConfig, LogError, LogWriter, RecoveredGroup, Repair},
+    snapshot,
+};
 use tollgate_disk::Disk;
+
+/// Opens the WAL, repairing it if necessary.
+pub fn open_log(
+    path: &Path,
+    config: &LogConfig,
+    recovery: &Recovery<'_>,
+) -> Result<(LogWriter, RecoveredGroup)> {
+    let disk = &recovery.snapshots.disk;
+    let open = || log::open(disk.clone(), path, config.clone()).context("cannot open the log");
+    let mut opened = match open() {
+        Err(error) => {
+            let Some(LogError::Corrupt { path: file, offset, reason }) = error.downcast_ref() else {
+                return Err(error);
+            };
+            let plan = plan(&**disk, path, &recovery.snapshots.path, config.database, recovery.partitions);
+            let Ok(Some(repair)) = plan else { return Err(error) };
+            tracing::warn!(
+                file = %file.display(),
+                offset,
+                reason,
+                "discarding corrupt log records that the snapshots cover; no data is lost, but check the disk"
+            );
+            repair.apply()?;
+            open()?
+        }
+        Ok(opened) => opened,
+    };
+    if let Some((file, offset)) = &opened.report.torn {
+        tracing::warn!(
+            file,
+            offset,
+            "truncated an incomplete write at the end of the log, which is expected after a crash"
+        );
+    }
+    let group = opened.take_group(GROUP);
+    Ok((opened.writer, group))
+}
 
 /// Returns a lossless repair for the WAL in directory `log`, if one is possible.
 pub fn plan<'a>(

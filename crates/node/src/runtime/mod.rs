@@ -6,7 +6,7 @@
 //! - [`replication`] is their shared log, with its `backlog`.
 //! - [`directory`] is the data directory, with its [`snapshot_files`] and [`log_end`].
 //! - [`disk_tier`] holds the rows that have left memory, and [`backpressure`] delays writes until they have.
-//! - [`recover`] restores state from the directory, and [`upgrade`] converts an old one.
+//! - [`recover`] restores state from the directory.
 
 mod backlog;
 pub mod backpressure;
@@ -30,5 +30,4 @@ pub mod snapshot_files;
 pub mod snapshot_thread;
 pub mod status_board;
 pub mod thread;
-pub mod upgrade;
 pub mod watchdog;

@@ -92,7 +92,7 @@ mod tests {
         let commit = |index, request| {
             let mut encoded = Vec::new();
             Receipt { request, step: 0, reply: b"reply" }.write(&mut encoded);
-            let data = round::RoundWriter::with_receipts(1, 0, [&encoded[..]].into_iter()).finish();
+            let data = round::RoundWriter::new(1, 0, &encoded).finish();
             let position = Position { term: 1, index };
             receipts.observe(&CommittedEntry { position, data, kind: EntryKind::Block });
             encoded

@@ -87,19 +87,19 @@ impl Recovery<'_> {
     }
 
     /// Loads a partition from its latest usable snapshot, or creates an empty one.
-    pub(super) fn load_snapshot(
+    fn load_snapshot(
         &self,
         id: PartitionId,
         report: &mut ReplayReport,
     ) -> Result<(Partition, Option<SnapshotHeader>)> {
         let (state, header) = self.snapshots.newest_usable(id, &mut report.snapshots_refused)?.unzip();
         let state = state.unwrap_or_else(|| PartitionState::empty(Store::new(self.initial.clone())));
-        Ok((Partition::new(id, state, self.snapshots.legacy.clone()), header))
+        Ok((Partition::new(id, state), header))
     }
 
     /// Applies the blocks after the partition's applied index, up to and including `through_index`. Moves
     /// rows to disk whenever the tables have grown by their share of a quarter of the memory limit.
-    pub(super) fn replay(
+    fn replay(
         &self,
         partition: &mut Partition,
         log: &RecoveredGroup,

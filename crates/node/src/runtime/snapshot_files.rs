@@ -22,7 +22,7 @@ use tollgate_engine::{
     partition::{PartitionState, PositionedSnapshot},
 };
 use tollgate_lsm::Tree;
-use tollgate_schema::{catalog::Catalog, ddl, fingerprint::LegacyCatalogs};
+use tollgate_schema::{catalog::Catalog, ddl};
 use tollgate_storage::{Store, tier::Flush};
 
 /// Maximum size of the data files of one partition that recovery verifies in full.
@@ -35,22 +35,15 @@ pub struct SnapshotDirectory {
     pub path: PathBuf,
     /// The ID written to new files. Files with a different ID are rejected.
     pub database: DatabaseId,
-    /// Catalogs for old files that do not contain their own.
-    pub legacy: Arc<LegacyCatalogs>,
     /// The data files in the directory.
     pub tier: Arc<DiskTier>,
 }
 
 impl SnapshotDirectory {
     /// Returns the directory at `path`. `memory_limit_bytes` is the value of `limits.memory_bytes`.
-    pub fn open(
-        path: PathBuf,
-        database: DatabaseId,
-        legacy: Arc<LegacyCatalogs>,
-        memory_limit_bytes: u64,
-    ) -> SnapshotDirectory {
+    pub fn open(path: PathBuf, database: DatabaseId, memory_limit_bytes: u64) -> SnapshotDirectory {
         let tier = DiskTier::open(&path, memory_limit_bytes);
-        SnapshotDirectory { disk: tier.files.disk.clone(), path, database, legacy, tier }
+        SnapshotDirectory { disk: tier.files.disk.clone(), path, database, tier }
     }
 
     /// Loads the latest usable snapshot of a partition.
@@ -140,7 +133,7 @@ impl SnapshotDirectory {
              correct one is mounted",
             snapshot.path.display()
         );
-        catalog_of(&snapshot.head.manifest, &self.legacy)
+        catalog_of(&snapshot.head.manifest)
             .with_context(|| format!("{} was written for an unknown schema", snapshot.path.display()))
     }
 
@@ -175,7 +168,7 @@ impl SnapshotDirectory {
             meta: SnapshotMeta { index, term, members },
             created_us,
             state_us: view.timestamp_us,
-            manifest: Bytes::from(manifest(view.rows.catalog())),
+            manifest: Bytes::from(ddl::render(view.rows.catalog())),
             files,
         };
         let mut writer = SnapshotWriter::create(self.disk.clone(), &self.path, &head, pace)?;
@@ -210,23 +203,9 @@ fn is_environmental(error: &anyhow::Error) -> bool {
     matches!(kind, Some(PermissionDenied | QuotaExceeded | ReadOnlyFilesystem | StorageFull | Unsupported))
 }
 
-/// Encodes a snapshot manifest: the catalog's fingerprint followed by its canonical DDL. Early versions wrote
-/// only the fingerprint.
-fn manifest(catalog: &Catalog) -> Vec<u8> {
-    let fingerprint = tollgate_schema::fingerprint::fingerprint(catalog).to_le_bytes();
-    [&fingerprint[..], ddl::render(catalog).as_bytes()].concat()
-}
-
-fn catalog_of(manifest: &[u8], legacy: &LegacyCatalogs) -> Option<Arc<Catalog>> {
-    // A new cluster can take a snapshot before it has tables. That manifest has no DDL either.
-    if manifest == self::manifest(&Catalog::default()) {
-        return Some(Arc::default());
-    }
-    let (fingerprint, text) = manifest.split_first_chunk()?;
-    if text.is_empty() {
-        return legacy.find(u32::from_le_bytes(*fingerprint));
-    }
-    ddl::parse(std::str::from_utf8(text).ok()?).ok().map(Arc::new)
+/// Parses a snapshot manifest, which is the catalog's canonical DDL.
+fn catalog_of(manifest: &[u8]) -> Option<Arc<Catalog>> {
+    ddl::parse(std::str::from_utf8(manifest).ok()?).ok().map(Arc::new)
 }
 
 /// The retained snapshots, which are the last two of each partition.
@@ -324,9 +303,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn manifest_of_an_empty_catalog_needs_no_legacy_schema() {
-        let legacy = LegacyCatalogs::default();
-        assert!(catalog_of(&manifest(&Catalog::default()), &legacy).unwrap().tables.is_empty());
-        assert!(catalog_of(&[1, 2, 3, 4], &legacy).is_none());
+    fn manifest_of_an_empty_catalog_is_valid() {
+        assert!(catalog_of(ddl::render(&Catalog::default()).as_bytes()).unwrap().tables.is_empty());
+        assert!(catalog_of(&[1, 2, 3, 4]).is_none());
     }
 }

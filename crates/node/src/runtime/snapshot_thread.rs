@@ -476,7 +476,7 @@ mod tests {
         };
         let directory = SnapshotDirectory {
             disk: disk.clone(),
-            ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), Arc::default(), 0)
+            ..SnapshotDirectory::open(DIRECTORY.into(), Default::default(), 0)
         };
         let files = SnapshotFiles::new(directory, vec![None]);
         (Snapshots::new(source, Arc::default(), files, LogGrowth::new(0), bounded(0).0), requests)

@@ -26,7 +26,7 @@ pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 7] = {
     ]
 };
 
-/// Distinguishes users that have had the same name. It is 0 for users that predate IDs.
+/// Distinguishes users that have had the same name.
 pub type UserId = i64;
 
 /// The ID of users in `[[users]]`. Replacing one requires a restart, which closes their connections.
@@ -40,7 +40,6 @@ const ADDRESS_AGE_MIN_US: i64 = 24 * 3600 * 1_000_000;
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct User {
     /// Assigned at creation; never changed or reused.
-    #[serde(default)]
     pub id: UserId,
     pub roles: Vec<String>,
     pub disabled: bool,

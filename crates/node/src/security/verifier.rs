@@ -57,7 +57,7 @@ impl Hash {
 /// but cannot be used to impersonate the client.
 ///
 /// The string form follows RFC 5803: `iterations:salt$stored_key:server_key`. A second pair of keys may
-/// follow, which earlier versions ignore.
+/// follow.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct ScramKeys {
@@ -242,11 +242,11 @@ mod tests {
     }
 
     #[test]
-    fn stored_form_extends_that_of_earlier_versions() {
+    fn stored_form_has_one_or_two_key_pairs() {
         let keys = ScramKeys::new(Hash::Sha256, "m²", b"salt");
         let text = String::from(keys.clone());
-        let earlier = ScramKeys::try_from(text.rsplit_once('$').unwrap().0.to_string()).unwrap();
-        assert!(earlier.matches_password("m²".as_bytes()) && ScramKeys::try_from(text).unwrap() == keys);
+        let first_pair = ScramKeys::try_from(text.rsplit_once('$').unwrap().0.to_string()).unwrap();
+        assert!(first_pair.matches_password("m²".as_bytes()) && ScramKeys::try_from(text).unwrap() == keys);
         assert!(ScramKeys::try_from("4096:c2FsdA==".to_string()).is_err());
     }
 

@@ -9,13 +9,8 @@ use tollgate_casework::{
     comments::{CommentAdd, CommentDelete, CommentsList, Subject},
     reviews::ReviewWork,
 };
-use tollgate_procedures::{Abort, builtin::tables::Tables};
-use tollgate_rules::{
-    model::{ReviewState, SystemTables},
-    parse_id,
-    runtime::cases,
-};
-use tollgate_storage::typed::Access;
+use tollgate_procedures::Abort;
+use tollgate_rules::model::ReviewState;
 
 /// Returns a database that holds every spend on device `d` for review.
 fn harness() -> Harness {

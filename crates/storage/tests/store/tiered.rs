@@ -393,7 +393,7 @@ fn golden_store() -> (Store, String) {
 }
 
 #[test]
-fn tiered_tables_are_written_as_version_1() {
+fn tiered_tables_match_golden_file() {
     expect_file!["golden/tiered-v1.txt"].assert_eq(&golden_store().1);
 }
 

@@ -38,8 +38,9 @@ fn views_and_unique_indexes_reject_rows_by_the_rules_of_queries() {
 
     let mut store =
         store_of("CREATE TABLE t (s VARCHAR(30)); CREATE UNIQUE INDEX i ON t (CAST(s AS TIMESTAMP))");
-    dynamic::insert(&mut store, 0, &["2024-01-01".into()], 0).unwrap();
-    dynamic::insert(&mut store, 0, &["2024-01-01T01:00+01".into()], 0).expect_err("the times are equal");
+    dynamic::insert(&mut store, 0, &[Value::from("2024-01-01")], 0).unwrap();
+    dynamic::insert(&mut store, 0, &[Value::from("2024-01-01T01:00+01")], 0)
+        .expect_err("the times are equal");
 }
 
 #[test]

@@ -15,10 +15,9 @@ const HEADER_BYTES: usize = 12;
 const CHUNK_BYTES_MAX: usize = 128 << 10;
 const READ_BYTES_MIN: usize = 8 << 10;
 
-/// A stream that passes bytes through until [`Checksummed::enable`] is called. Writers must flush it.
+/// A stream that adds and verifies checksums. Writers must flush it.
 pub struct Checksummed<S> {
     pub(super) socket: S,
-    is_enabled: bool,
     input: BytesMut,
     /// The length of the verified data at the front of `input`.
     verified_bytes: usize,
@@ -30,13 +29,7 @@ pub struct Checksummed<S> {
 impl<S> Checksummed<S> {
     pub fn new(socket: S) -> Self {
         let (input, output) = Default::default();
-        Self { socket, is_enabled: false, input, verified_bytes: 0, input_crc: 0, output, output_crc: 0 }
-    }
-
-    /// Switches both directions to chunks. `unread` holds the bytes that were read beyond the handshake.
-    pub fn enable(&mut self, unread: &[u8]) {
-        self.is_enabled = true;
-        self.input.extend_from_slice(unread);
+        Self { socket, input, verified_bytes: 0, input_crc: 0, output, output_crc: 0 }
     }
 
     /// Verifies the next chunk if it is complete. Returns the number of bytes that it still lacks.
@@ -73,9 +66,6 @@ impl<S: AsyncRead + Unpin> AsyncRead for Checksummed<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if !this.is_enabled {
-            return Pin::new(&mut this.socket).poll_read(cx, buffer);
-        }
         let filled = buffer.filled().len();
         while buffer.remaining() > 0 {
             let missing = if this.verified_bytes > 0 { Ok(0) } else { this.verify_chunk() };
@@ -111,9 +101,6 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Checksummed<S> {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        if !self.is_enabled {
-            return Pin::new(&mut self.socket).poll_write_vectored(cx, parts);
-        }
         ready!(self.as_mut().poll_flush(cx))?;
         let length = parts.iter().map(|part| part.len()).sum::<usize>().min(CHUNK_BYTES_MAX);
         if length > 0 {
@@ -154,18 +141,13 @@ mod tests {
     use super::*;
     use tokio::io::{AsyncWriteExt, duplex};
 
-    fn enabled<S>(socket: S) -> Checksummed<S> {
-        let mut stream = Checksummed::new(socket);
-        stream.enable(&[]);
-        stream
-    }
-
     #[tokio::test]
     async fn data_arrives_intact_through_any_socket_buffer() {
         let sent: Vec<u8> = (0..2 * CHUNK_BYTES_MAX + 5).map(|at| (at % 251) as u8).collect();
         for capacity in [7, 5_000, 1 << 20] {
             let (near, far) = duplex(capacity);
-            let (mut near, mut far, mut received) = (enabled(near), enabled(far), Vec::new());
+            let (mut near, mut far, mut received) =
+                (Checksummed::new(near), Checksummed::new(far), Vec::new());
             let send = async { near.write_all(&sent).await.and(near.shutdown().await) };
             tokio::try_join!(send, far.read_to_end(&mut received)).unwrap();
             assert!(received == sent);
@@ -174,13 +156,13 @@ mod tests {
 
     #[tokio::test]
     async fn every_flipped_bit_is_detected_before_delivery() {
-        let mut writer = enabled(Vec::<u8>::new());
+        let mut writer = Checksummed::new(Vec::<u8>::new());
         writer.write_all(b"first").await.unwrap();
         writer.write_all(b"second").await.unwrap();
         for bit in 0..8 * writer.socket.len() {
             let (mut wire, mut received) = (writer.socket.clone(), Vec::new());
             wire[bit / 8] ^= 1 << (bit % 8);
-            let error = enabled(&wire[..]).read_to_end(&mut received).await.unwrap_err();
+            let error = Checksummed::new(&wire[..]).read_to_end(&mut received).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidData);
             assert!(received.is_empty() || received == b"first", "bit {bit}");
         }

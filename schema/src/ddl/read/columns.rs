@@ -87,8 +87,10 @@ pub(super) fn check(
     followers: &[&str],
 ) -> Result<Check, DdlError> {
     let at = tokens.at();
-    let unsupported =
-        || DdlErrorKind::Unsupported.at(at, "this form of CHECK is not supported; write CHECK (condition), without options");
+    let unsupported = || {
+        DdlErrorKind::Unsupported
+            .at(at, "this form of CHECK is not supported; write CHECK (condition), without options")
+    };
     if !tokens.peek_second().is("(") {
         return Err(unsupported());
     }
@@ -99,7 +101,8 @@ pub(super) fn check(
         depth = depth + usize::from(token.is("(")) - usize::from(token.is(")"));
         depth == 0
     });
-    let length = length.ok_or_else(|| DdlErrorKind::Syntax.at(at, "the condition of this CHECK lacks a closing `)`"))?;
+    let length = length
+        .ok_or_else(|| DdlErrorKind::Syntax.at(at, "the condition of this CHECK lacks a closing `)`"))?;
 
     tokens.rewind(mark + 2);
     let start = tokens.start_byte();

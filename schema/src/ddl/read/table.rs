@@ -99,7 +99,8 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
         constraints.checks.push(columns::check(tokens, name, &[])?);
         return Ok(());
     }
-    if tokens.peek().is_any(&["FOREIGN", "LIMIT"]) { columns::skip_constraint(tokens, &[]);
+    if tokens.peek().is_any(&["FOREIGN", "LIMIT"]) {
+        columns::skip_constraint(tokens, &[]);
         return Ok(());
     }
     let Some(kind) = columns::key_kind(tokens)? else {

@@ -57,3 +57,13 @@ fn declaration_replaces_its_own_checks_and_keeps_the_others() {
         assert_eq!(Vec::from_iter(merged.table(0).checks.iter().map(|check| &*check.sql)), expected);
     }
 }
+
+#[test]
+fn renamed_check_does_not_take_the_name_of_another() {
+    let mut data = parse("CREATE TABLE t (a INT)").unwrap();
+    let known = declarations(&data);
+    change(&mut data, "ALTER TABLE t ADD CHECK (a < 9); ALTER TABLE t ADD CHECK (a < 8)").unwrap();
+
+    let declared = parse("CREATE TABLE t (a INT CHECK (a > 0))").unwrap();
+    assert_eq!(declare(&data, &declared, &known).unwrap().table(0).checks.len(), 3);
+}

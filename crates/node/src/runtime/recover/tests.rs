@@ -18,7 +18,7 @@ fn log_of(partitions: u16, first_us: i64) -> RecoveredGroup {
         let mut block = Vec::new();
         block::begin(&mut block);
         block::finish(&mut block, 0, time_us, 1);
-        let mut round = round::RoundWriter::new(partitions, 0);
+        let mut round = round::RoundWriter::new(partitions, 0, &[]);
         round.add(0, false, |out| out.extend(block));
         round.finish()
     };

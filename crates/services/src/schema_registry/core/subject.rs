@@ -7,7 +7,7 @@ use super::{
 };
 use ring::digest::{SHA256, digest};
 use std::{collections::BTreeMap, sync::Arc};
-use tollgate_formats::schema::{Schema, SchemaSource};
+use tollgate_formats::schema::SchemaSource;
 
 /// The SHA-256 digest of a schema's type, references and normalized form.
 pub(crate) type Identity = [u8; 32];
@@ -17,8 +17,7 @@ pub(crate) type Identity = [u8; 32];
 pub(crate) struct Registry {
     pub(super) subjects: BTreeMap<String, Subject>,
     pub(super) schemas: BTreeMap<u32, Arc<StoredSchema>>,
-    /// The lowest ID of each schema. A schema can have several IDs, because older releases assigned separate
-    /// IDs to equivalent spellings of the same schema.
+    /// The ID of each schema.
     pub(super) ids: BTreeMap<Identity, u32>,
     pub(super) level: Option<Level>,
     pub(super) levels: BTreeMap<String, Level>,
@@ -165,19 +164,8 @@ impl Registry {
         let identity = identity
             .map_or_else(|| identify(&source(definition), &definition.references), Ok)
             .map_err(invalid)?;
-        let differs = |stored: &Definition| match (
-            Schema::parse(&source(stored)),
-            Schema::parse(&source(definition)),
-        ) {
-            (Ok(stored), Ok(new)) => !stored.has_same_avro_encoding(&new),
-            (stored, new) => stored.is_ok() || new.is_ok(),
-        };
-        match self.schemas.get(&id) {
-            // Older releases computed identities differently, so also compare the parsed schemas.
-            Some(stored) if stored.identity != identity && differs(&stored.definition) => {
-                return Err(invalid("the ID belongs to another schema".to_owned()));
-            }
-            _ => {}
+        if self.schemas.get(&id).is_some_and(|stored| stored.identity != identity) {
+            return Err(invalid("the ID belongs to another schema".to_owned()));
         }
         if self.subjects.get(subject).is_some_and(|known| known.last_version >= version) {
             let (subject, reason) = (subject.to_owned(), "the version number was already used");

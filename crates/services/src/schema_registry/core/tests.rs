@@ -110,20 +110,6 @@ fn equivalent_schemas_share_an_id() {
     }
     let documented = ride(r#""name":"metro.ride","doc":"a ride""#, "");
     assert_eq!(server.register("s", &documented), (200, json!({ "id": 2 })));
-
-    // Older releases assigned a separate ID to each spelling of a schema.
-    let registered = |version, id, schema: &str| Change::Register {
-        subject: format!("s{id}"),
-        version,
-        id,
-        definition: avro(schema),
-        identity: None,
-    };
-    let changes = [registered(1, 1, &plain), registered(1, 2, &others[0]), registered(2, 2, &others[1])];
-    let mut server = Server::replay(changes);
-    for (subject, id) in [("s1", 1), ("s2", 2), ("s3", 1)] {
-        assert_eq!(server.register(subject, &plain), (200, json!({ "id": id })), "{subject}");
-    }
 }
 
 #[test]
@@ -395,7 +381,7 @@ fn schema_types_have_separate_ids_and_are_incompatible() {
 #[test]
 fn stored_schemas_load_without_being_parsed() {
     let avro = br#"{"change":"register","subject":"a","version":1,"id":1,"schema":"\"int\""}"#;
-    assert_eq!(Change::from_bytes(avro).unwrap().to_bytes(), avro, "earlier releases use this form");
+    assert_eq!(Change::from_bytes(avro).unwrap().to_bytes(), avro);
     let protobuf = json!({
         "change": "register", "subject": "p", "version": 1, "id": 2, "schemaType": "PROTOBUF",
         "schema": "edition 2099", "identity": vec![0; 32],
