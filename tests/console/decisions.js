@@ -101,7 +101,7 @@ const checks = {
     assert.equal(await page.getByLabel("Min score").inputValue(), "");
     await page.getByRole("combobox", { name: "Label" }).selectOption("Any fraud");
     await page.getByText("No decisions match").waitFor();
-    await page.goto(`${node.base}/console/?show=all&about=ann`);
+    await page.goto(`${node.base}/console/decisions?entity=ann`);
     await heading(page, "Decisions");
     await shows(page, ["yen"]);
     await close();

@@ -59,7 +59,7 @@ async function saveRule(page, name) {
 
 const checks = {
   async "uploaded chargebacks update rule performance"() {
-    const { page, close } = await openRules("/wallet/figures");
+    const { page, close } = await openRules("/wallet/performance");
     await button(page, "Upload chargebacks…").waitFor();
     await page.keyboard.press("u");
     const buffer = Buffer.from('sum;payment\n"1,5;gus-1\n1;gus-2\n2";hal-1\n2;nobody-1\n');

@@ -91,25 +91,9 @@ async fn show(Path(path): Path<String>, uri: Uri, headers: HeaderMap) -> Respons
     let page = || Asset::find(&format!("pages/{first}/index.js")).and_then(|_| Asset::find(PAGE));
     if let Some(asset) = Asset::find(&path).or_else(page) {
         serve(asset, &headers)
-    } else if let Some(location) = moved_to(&uri) {
-        Redirect::permanent(&location).into_response()
     } else {
         ApiError::not_found(format!("path {} not found", uri.path())).into_response()
     }
-}
-
-/// Returns the current URL of a page that has been renamed, so that saved links keep working.
-fn moved_to(uri: &Uri) -> Option<String> {
-    let segments: Vec<&str> = uri.path().strip_prefix(HOME)?.split('/').collect();
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
-    Some(match segments.as_slice() {
-        ["why", id @ ..] => format!("{HOME}decisions/{}{query}", id.join("%2F")),
-        ["about", kind, key @ ..] => format!("{HOME}entities/{}?kind={kind}", key.join("%2F")),
-        ["review", rest @ ..] => format!("{HOME}cases/{}{query}", rest.join("/")),
-        ["find"] => format!("{HOME}search{}", query.replace("?for=", "?q=")),
-        ["start", ..] => format!("{HOME}setup?tab=send"),
-        _ => return None,
-    })
 }
 
 /// Serves a file. Browsers must revalidate on every load, so upgrades take effect immediately.

@@ -35,16 +35,6 @@ fn console_files_are_served_with_etags() {
         let again = get(path, &[("If-None-Match", &tag)]);
         assert_eq!((again.status, again.body.as_str()), (304, ""), "{path}");
     }
-    for (old, new) in [
-        ("why/tx%2F1.5?number=2", "decisions/tx%2F1.5?number=2"),
-        ("about/card/4242", "entities/4242?kind=card"),
-        ("review/decided?queue=wallet.pay", "cases/decided?queue=wallet.pay"),
-        ("find?for=u1", "search?q=u1"),
-        ("start", "setup?tab=send"),
-    ] {
-        let response = get(&format!("/console/{old}"), &[]);
-        assert_eq!((response.status, response.header("location")), (308, Some(&*format!("/console/{new}"))));
-    }
     for path in ["/console/nothing.js", "/console/content-security-policy", "/console/..%2FCargo.toml"] {
         assert_eq!(get(path, &[]).status, 404, "{path}");
     }

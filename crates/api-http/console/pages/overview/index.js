@@ -1,13 +1,11 @@
 // The Overview page: volume, rates, amounts and data quality over time.
 
 import { Async, Button, Card, DateRangePicker, Empty, PageHeader, Select } from "../../components/index.js";
-import { DECLINED } from "../../lib/decisions.js";
 import { number } from "../../lib/format.js";
 import { useQuery } from "../../lib/hooks.js";
 import { get } from "../../lib/http.js";
-import { decisionsUrl } from "../../lib/links.js";
 import { findPolicy, fullName, usePolicies } from "../../lib/policies.js";
-import { Redirect, useParams } from "../../lib/router.js";
+import { useParams } from "../../lib/router.js";
 import { hasPermission } from "../../lib/session.js";
 import { h, html, useRef, useState } from "../../vendor/preact.js";
 import { Activity } from "./activity.js";
@@ -17,19 +15,7 @@ import { readDefaults } from "./data.js";
 const ALL = "all";
 const POLL_MS = 3000;
 
-/** The outcomes that the `show` parameter of earlier releases selects. Any other value is an action. */
-const SHOWN = { __proto__: null, refused: DECLINED, review: "review", all: "" };
-
-/** Renders the page, or redirects a link to the decision list that earlier releases had at this URL. */
-export default function Home() {
-  const [{ show, policy, rule, about }] = useParams();
-  if (!show && !rule && !about) return h(Overview);
-  const outcome = SHOWN[show ?? "refused"];
-  const action = outcome === undefined ? show : null;
-  return h(Redirect, { to: decisionsUrl({ policy, rule, outcome, action, entity: about }) });
-}
-
-function Overview() {
+export default function Overview() {
   const [params, setParams] = useParams();
   const policies = usePolicies();
   const [isPaused, setPaused] = useState(false);

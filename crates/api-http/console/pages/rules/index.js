@@ -7,8 +7,7 @@ import { useDraft } from "../../lib/draft.js";
 import { useQuery } from "../../lib/hooks.js";
 import { consoleUrl } from "../../lib/links.js";
 import { readPack } from "../../lib/packs.js";
-import { navigate } from "../../lib/router.js";
-import { html, useEffect } from "../../vendor/preact.js";
+import { html } from "../../vendor/preact.js";
 import { FilesTab } from "./files.js";
 import { PerformanceTab } from "./performance.js";
 import { RulesTab } from "./rule-list.js";
@@ -16,24 +15,10 @@ import { RulesTab } from "./rule-list.js";
 const TABS = { rules: RulesTab, files: FilesTab, performance: PerformanceTab };
 
 export default function Rules({ path: [name, tab = "rules"] }) {
-  const target = name && redirectTarget(name, tab);
-  useEffect(() => {
-    if (target) navigate(target, { replace: true });
-  }, [target]);
-  if (target) return html`<${PageHeader} title=${name} />`;
   return name
-    ? html`<${PackPage} key=${name} name=${name} tab=${tab} />`
+    ? html`<${PackPage} key=${name} name=${name} tab=${Object.hasOwn(TABS, tab) ? tab : "rules"} />`
     : html`<${PackList} route="rules" title="Rules"
         subtitle="Select a pack to view and edit its rules." />`;
-}
-
-/** Returns the current address of a URL from an earlier release, or null. */
-function redirectTarget(name, tab) {
-  const params = Object.fromEntries(new URLSearchParams(location.search));
-  if (tab === "rules" && params.file) return consoleUrl(["rules", name, "files"], params);
-  if (tab === "figures") return consoleUrl(["rules", name, "performance"], params);
-  if (Object.hasOwn(TABS, tab)) return null;
-  return consoleUrl(["release", name, tab]);
 }
 
 function PackPage({ name, tab }) {
