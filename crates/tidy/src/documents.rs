@@ -138,8 +138,8 @@ fn stale_paths_are_recognized() {
 #[test]
 fn source_paths_in_documents_exist() {
     let sources = sources();
-    // The first two mention removed files, and the template describes a generated project.
-    let exempt = ["CHANGELOG.md", "docs/operations/upgrade.md", "src/cli/new/README.md"];
+    // The changelog can mention removed files, and the template describes a generated project.
+    let exempt = ["CHANGELOG.md", "src/cli/new/README.md"];
     let mut found = Vec::new();
     for source in sources.iter().filter(|s| s.has_extension(&["md"]) && !s.is_under(&exempt)) {
         let prose = source.text.split("```").step_by(2);
