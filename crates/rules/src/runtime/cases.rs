@@ -290,7 +290,7 @@ pub(super) fn add_review(
 }
 
 /// Removes a review from its case, if it has one. This can be repeated after a failed disk read.
-pub fn remove_review(tables: &SystemTables, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
+fn remove_review(tables: &SystemTables, tx: &mut Tx<'_>, id: &DecisionId) -> Result<(), Abort> {
     if let Some(mut case) = Case::of_review(tx, id) {
         case.members.retain(|member| member.id != *id);
         case.save(tables, tx)?;
