@@ -12,7 +12,7 @@ SELECT BITAND(12, 10), BITOR(12, 10), BITXOR(12, 10), BITNOT(0), BIT_SHIFT_LEFT(
 > C1 BIGINT | C2 BIGINT | C3 BIGINT | C4 BIGINT | C5 BIGINT | C6 BIGINT
 > 8 | 14 | 6 | -1 | 16 | 15
 SELECT SQRT(-1);
-> error: function result NaN is not a valid FLOAT
+> error: cannot take square root of a negative number
 SELECT COALESCE(NULL, 2, 1 / 0), NULLIF(1, 1), NULLIF(1, 2), GREATEST(1, NULL, 2.5), LEAST('b', 'a');
 > C1 BIGINT | C2 BIGINT | C3 BIGINT | C4 DECIMAL | C5 VARCHAR
 > 2 | NULL | 1 | 2.500000000000 | a
@@ -91,3 +91,39 @@ SELECT CAST(300 AS TINYINT);
 > error: line 1, column 13: 300 is out of range for TINYINT
 SELECT CAST(1 AS GEOGRAPHY);
 > error: line 1, column 13: type geography does not exist
+-- PostgreSQL's library, with VoltDB's types and ranges.
+SELECT CEILING(9007199254740993), FLOOR(2.5e0), ABS(CAST(-3 AS TINYINT)), SQRT(2.25), POWER(1.5, 2), SIGN(-0.5);
+> C1 BIGINT | C2 FLOAT | C3 BIGINT | C4 FLOAT | C5 FLOAT | C6 INTEGER
+> 9007199254740993 | 2.0 | 3 | 1.5 | 2.25 | -1
+SELECT INITCAP('ab cd'), UPPER('aß'), CHR(65), GCD(12, 18), SUBSTRING('abc' FROM 'a|ab'), ARRAY_LENGTH(ARRAY[7], 1);
+> C1 VARCHAR | C2 VARCHAR | C3 VARCHAR | C4 BIGINT | C5 VARCHAR | C6 INTEGER
+> Ab Cd | Aß | A | 6 | ab | 1
+SELECT NOW AT TIME ZONE 'Europe/Vienna', TO_TIMESTAMP(86400), EXTRACT(DAY FROM AGE(NOW, '2024-05-01'));
+> C1 TIMESTAMP | C2 TIMESTAMP | C3 BIGINT
+> 2024-05-06 09:08:09.000000 | 1970-01-02 00:00:00.000000 | 5
+SELECT * FROM GENERATE_SERIES('1', '1');
+> GENERATE_SERIES BIGINT
+> 1
+SELECT EXP(-1000), POWER(0.5, 2000), ROUND(2.5e0);
+> C1 FLOAT | C2 FLOAT | C3 FLOAT
+> 0.0 | 0.0 | 3.0
+SELECT TO_JSONB(1);
+> error: line 1, column 8: to_jsonb under VoltDB conventions is not supported
+SELECT LEFT('abc', -1);
+> error: length must not be negative, found -1
+-- REGEXP_POSITION has Perl's syntax.
+SELECT p, REGEXP_POSITION(E'cab ab\nAB é', p) AS n FROM (VALUES ('\bab'), ('b.A'), ('(?s)b.A'), ('b[^ ]A'),
+    ('(?i:a)B'), ('((?i)a)B'), ('(?m)^(?<x>A)'), ('\x41B'), ('\x{e9}\z'), ('[\p{Lu}]'), ('a{1,300}')) v (p)
+    ORDER BY n, p;
+> P VARCHAR | N BIGINT
+> b.A | 0
+> a{1,300} | 2
+> \bab | 5
+> (?s)b.A | 6
+> b[^ ]A | 6
+> ((?i)a)B | 8
+> (?i:a)B | 8
+> (?m)^(?<x>A) | 8
+> [\p{Lu}] | 8
+> \x41B | 8
+> \x{e9}\z | 11

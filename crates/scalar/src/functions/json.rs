@@ -19,9 +19,6 @@ pub(super) const METERED: &[MeteredEntry] = &[
     ("array_element", "text, bigint -> text", |a, budget| {
         to_datum(document(&a[0], budget)?.get(usize::try_from(a[1].integer()).unwrap_or(usize::MAX)))
     }),
-    ("array_length", "text -> bigint", |a, budget| {
-        Ok(document(&a[0], budget)?.as_array().map(|array| array.len() as i64).into())
-    }),
     ("set_field", "text, text, text -> text", |a, budget| {
         let mut root = document(&a[0], budget)?;
         let new = document(&a[2], budget)?;
@@ -44,7 +41,7 @@ enum Step<'a> {
 }
 
 /// Parses a JSON document. An empty string is treated as `null`.
-fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
+pub(super) fn document(datum: &Datum, budget: &mut Budget<'_>) -> Result<Json> {
     if datum.as_str().is_empty() {
         return Ok(Json::Null);
     }

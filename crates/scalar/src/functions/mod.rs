@@ -1,17 +1,17 @@
-//! Built-in SQL functions and their signatures.
+//! The representation of a scalar function, and what VoltDB adds to the library in [`crate::postgres`].
 //!
-//! Functions depend only on their arguments, so they return the same result on every node. Short-circuiting
+//! The functions that only VoltDB has are available under both conventions. `exceptions` lists the library
+//! functions that differ under VoltDB conventions, and [`from_library`] provides all others. Short-circuiting
 //! forms such as COALESCE and DECODE are implemented in the planner.
 
-pub(crate) mod array;
+mod exceptions;
 mod json;
+mod library;
 mod number;
-pub(crate) mod pattern;
-mod regex;
 pub(crate) mod text;
 pub mod time;
 
-pub use array::table_function;
+pub use library::from_library;
 pub use text::check_length;
 
 use crate::{Datum, SqlType, budget::Budget, error::Result};
@@ -27,8 +27,8 @@ pub(crate) type Entry = (&'static str, &'static str, fn(&[Datum]) -> Result<Datu
 /// of its arguments and result, so its work must be proportional to that size.
 pub(crate) type MeteredEntry = (&'static str, &'static str, fn(&[Datum], &mut Budget<'_>) -> Result<Datum>);
 
-const ENTRIES: [&[Entry]; 4] = [number::ENTRIES, text::ENTRIES, time::ENTRIES, array::ENTRIES];
-const METERED: [&[MeteredEntry]; 4] = [pattern::METERED, time::METERED, json::METERED, array::METERED];
+const ENTRIES: [&[Entry]; 4] = [number::ENTRIES, text::ENTRIES, time::ENTRIES, exceptions::ENTRIES];
+const METERED: [&[MeteredEntry]; 4] = [text::METERED, time::METERED, json::METERED, exceptions::METERED];
 
 /// The cost of calling a function of an extension, which typically searches the catalog.
 const EXTENSION_STEPS: usize = 2_048;
@@ -54,10 +54,6 @@ pub enum Pattern {
     Any,
     /// A value of any type, converted to a string.
     Printable,
-    /// An array of any type.
-    Array,
-    /// The type of the first argument's elements.
-    Element,
     /// The type of the first argument.
     Same,
     /// A keyword such as HOUR, passed to the function as an index into [`time::UNITS`].
@@ -68,8 +64,8 @@ impl Function {
     /// Creates a function from a signature such as `text, bigint? -> text`.
     ///
     /// A signature consists of type names (see [`SqlType::named`]) and the pseudo-types `number`, `any`,
-    /// `printable`, `array`, `unit`, `same` (the type of the first argument) and `element` (its element
-    /// type). `?` marks an optional parameter and `...` a variadic one.
+    /// `printable`, `unit` and `same` (the type of the first argument). `?` marks an optional parameter and
+    /// `...` a variadic one.
     ///
     /// With `->`, any NULL argument makes the result NULL without calling `code`. With `=>`, NULLs are passed
     /// to `code`.
@@ -146,8 +142,6 @@ fn pattern(word: &str) -> Pattern {
         "number" => Pattern::Number,
         "any" => Pattern::Any,
         "printable" => Pattern::Printable,
-        "array" => Pattern::Array,
-        "element" => Pattern::Element,
         "same" => Pattern::Same,
         "unit" => Pattern::Unit,
         name => Pattern::Type(SqlType::named(name).unwrap_or_else(|| panic!("unknown type {name}"))),
@@ -177,12 +171,12 @@ impl fmt::Debug for Function {
     }
 }
 
-/// Returns the built-in overloads of `name`, which must be lowercase.
+/// Returns VoltDB's overloads of `name`, which must be lowercase.
 pub fn named(name: &str) -> impl Iterator<Item = Function> {
     matching(move |names| names.split(' ').find(|known| *known == name))
 }
 
-/// Returns the built-in functions for which `pick` chooses one of their names.
+/// Returns VoltDB's functions for which `pick` chooses one of their names.
 fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl Iterator<Item = Function> {
     let plain = ENTRIES.into_iter().flatten().filter_map(move |&(names, signature, code)| {
         Some(Function::metered(pick(names)?, signature, move |arguments, _| code(arguments)))
@@ -195,7 +189,7 @@ fn matching(pick: impl Fn(&'static str) -> Option<&'static str> + Copy) -> impl 
     )
 }
 
-/// Returns the lowercase names of the built-in scalar functions.
+/// Returns the lowercase names of VoltDB's functions.
 pub fn function_names() -> impl Iterator<Item = &'static str> {
     let plain = ENTRIES.into_iter().flatten().map(|entry| entry.0);
     let names = plain.chain(METERED.into_iter().flatten().map(|entry| entry.0));

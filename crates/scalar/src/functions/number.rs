@@ -1,54 +1,15 @@
-//! Mathematical and bitwise functions. They use `libm` so that results are identical on every platform.
+//! The mathematical and bitwise functions that only VoltDB has, and its rounding.
 
 use super::Entry;
-use crate::{
-    Datum, SqlError,
-    cast::{arithmetic, operand},
-    error::Result,
-    numeric::Rounding,
-};
-use std::f64::consts::PI;
+use crate::{Datum, SqlError, cast::operand, error::Result, numeric::Rounding};
 use tollgate_schema::{
-    expression::scalar,
     types::Type,
-    value::{ArithmeticError, ArithmeticOp, NULL_FLOAT},
+    value::{ArithmeticError, NULL_FLOAT},
 };
 
 pub(super) const ENTRIES: &[Entry] = &[
-    ("abs", "number -> same", |a| Ok(Datum::from(&scalar::abs(&operand(&a[0])?)?))),
-    ("sign", "number -> integer", |a| {
-        Ok((i64::from(a[0].float() > 0.0) - i64::from(a[0].float() < 0.0)).into())
-    }),
-    ("ceiling ceil", "number -> same", |a| round(&a[0], 0, Rounding::Up)),
-    ("floor", "number -> same", |a| round(&a[0], 0, Rounding::Down)),
-    ("round", "number, bigint? -> same", |a| {
-        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::Nearest)
-    }),
-    ("trunc", "number, bigint? -> same", |a| {
-        round(&a[0], a.get(1).map_or(0, Datum::integer), Rounding::ToZero)
-    }),
-    ("mod", "bigint, bigint -> bigint", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
-    ("mod", "decimal, decimal -> decimal", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
-    ("mod", "float, float -> float", |a| arithmetic(ArithmeticOp::Remainder, &a[0], &a[1])),
-    ("pi", "-> float", |_| float(PI)),
-    ("exp", "float -> float", |a| float(libm::exp(a[0].float()))),
-    ("ln log", "float -> float", |a| float(libm::log(a[0].float()))),
-    ("log", "float, float -> float", |a| float(libm::log(a[1].float()) / libm::log(a[0].float()))),
-    ("log10", "float -> float", |a| float(libm::log10(a[0].float()))),
-    ("power pow", "float, float -> float", |a| float(libm::pow(a[0].float(), a[1].float()))),
-    ("sqrt", "float -> float", |a| float(a[0].float().sqrt())),
-    ("sin", "float -> float", |a| float(libm::sin(a[0].float()))),
-    ("cos", "float -> float", |a| float(libm::cos(a[0].float()))),
-    ("tan", "float -> float", |a| float(libm::tan(a[0].float()))),
-    ("cot", "float -> float", |a| float(1.0 / libm::tan(a[0].float()))),
-    ("sec", "float -> float", |a| float(1.0 / libm::cos(a[0].float()))),
-    ("csc", "float -> float", |a| float(1.0 / libm::sin(a[0].float()))),
-    ("asin", "float -> float", |a| float(libm::asin(a[0].float()))),
-    ("acos", "float -> float", |a| float(libm::acos(a[0].float()))),
-    ("atan", "float -> float", |a| float(libm::atan(a[0].float()))),
-    ("atan2", "float, float -> float", |a| float(libm::atan2(a[0].float(), a[1].float()))),
-    ("degrees", "float -> float", |a| float(a[0].float().to_degrees())),
-    ("radians", "float -> float", |a| float(a[0].float().to_radians())),
+    ("sec", "float -> float", |a| float(1.0 / a[0].float().cos())),
+    ("csc", "float -> float", |a| float(1.0 / a[0].float().sin())),
     ("bitand", "bigint, bigint -> bigint", |a| bigint(a[0].integer() & a[1].integer())),
     ("bitor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() | a[1].integer())),
     ("bitxor", "bigint, bigint -> bigint", |a| bigint(a[0].integer() ^ a[1].integer())),
@@ -57,7 +18,7 @@ pub(super) const ENTRIES: &[Entry] = &[
     ("bit_shift_right", "bigint, bigint -> bigint", |a| shift(a, u64::checked_shr)),
 ];
 
-fn float(number: f64) -> Result<Datum> {
+pub(super) fn float(number: f64) -> Result<Datum> {
     if number.is_finite() && number > NULL_FLOAT {
         return Ok(Datum::Float(number));
     }

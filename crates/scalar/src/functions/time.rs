@@ -1,4 +1,4 @@
-//! Timestamp and interval functions. Calculations use UTC unless a time zone is given.
+//! VoltDB's timestamp functions and intervals. Calculations use UTC unless a time zone is given.
 
 use super::{Entry, MeteredEntry, text::text};
 use crate::{Datum, Interval, SqlError, cast::scale, error::Result};
@@ -16,22 +16,13 @@ use tollgate_schema::{
 
 pub(super) const ENTRIES: &[Entry] =
     &[
-        ("truncate date_trunc", "unit, timestamp -> timestamp", |a| {
-            checked_timestamp(Some(truncate(unit(&a[0])?, a[1].integer())))
-        }),
+        ("truncate", "unit, timestamp -> timestamp", truncate_to_unit),
         ("time_window", "unit, bigint, timestamp, unit? -> timestamp", |a| {
             let count = u32::try_from(a[1].integer()).ok().filter(|count| *count > 0);
             let count =
                 count.ok_or_else(|| SqlError::value("TIME_WINDOW size must be between 1 and 4294967295"))?;
             let is_end = a.get(3).is_some_and(|word| word_of(word).0 == "end");
             checked_timestamp(Some(time_window(unit(&a[0])?, count, a[2].integer(), is_end)))
-        }),
-        ("date_bin", "interval, timestamp, timestamp -> timestamp", |a| {
-            let step = i64::try_from(a[0].interval().length_us()).ok().filter(|step| *step > 0);
-            let step = step.ok_or_else(|| SqlError::value("DATE_BIN stride must be greater than zero"))?;
-            checked_timestamp(
-                valid_micros(&a[1])?.checked_sub((a[1].integer() - valid_micros(&a[2])?).rem_euclid(step)),
-            )
         }),
         ("dateadd", "unit, bigint, timestamp -> timestamp", |a| {
             checked_timestamp(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
@@ -50,18 +41,8 @@ pub(super) const ENTRIES: &[Entry] =
         ("since_epoch", "unit, timestamp -> bigint", |a| {
             Ok(since_epoch(a[1].integer(), fixed_us(&a[0])?).into())
         }),
-        ("to_timestamp", "unit, bigint -> timestamp", |a| {
-            checked_timestamp(to_timestamp(a[1].integer(), fixed_us(&a[0])?))
-        }),
-        ("to_timestamp from_unixtime", "bigint -> timestamp", |a| {
+        ("from_unixtime", "bigint -> timestamp", |a| {
             checked_timestamp(to_timestamp(a[0].integer(), MICROS_PER_SECOND))
-        }),
-        ("to_timestamp", "float -> timestamp", |a| {
-            checked_timestamp(
-                Some((a[0].float() * 1e6).round())
-                    .filter(|micros| micros.abs() < 9e18)
-                    .map(|micros| micros as i64),
-            )
         }),
         ("_extract_integer", "unit, timestamp -> integer", |a| extract(&a[0], &a[1])),
         ("_extract_decimal", "unit, timestamp -> decimal", |a| extract(&a[0], &a[1])),
@@ -86,20 +67,11 @@ pub(super) const ENTRIES: &[Entry] =
 /// The cost of loading the rules of a time zone.
 const ZONE_STEPS: usize = 1_024;
 
-pub(super) const METERED: &[MeteredEntry] = &[
-    ("timezone", "text, timestamp -> timestamp", |a, budget| {
-        budget.spend(ZONE_STEPS)?;
-        in_zone(&a[1], a[0].as_str())
-    }),
-    ("format_timestamp", "timestamp, text -> text", |a, budget| {
+pub(super) const METERED: &[MeteredEntry] =
+    &[("format_timestamp", "timestamp, text -> text", |a, budget| {
         budget.spend(ZONE_STEPS)?;
         text(&in_zone(&a[0], a[1].as_str())?.to_string())
-    }),
-    ("to_char", "timestamp, text -> text", |a, budget| {
-        budget.spend(8 * a[1].as_str().len())?;
-        to_char(a)
-    }),
-];
+    })];
 
 /// Start of VoltDB's valid timestamp range, which covers the years 1583 to 9999.
 const FIRST_US: i64 = -12_212_553_600_000_000;
@@ -161,6 +133,14 @@ fn fixed_us(position: &Datum) -> Result<i64> {
     Some(unit_interval(unit(position)?).micros)
         .filter(|micros| *micros > 0)
         .ok_or_else(|| unsupported_unit(position))
+}
+
+pub(super) fn truncate_to_unit(arguments: &[Datum]) -> Result<Datum> {
+    checked_timestamp(Some(truncate(unit(&arguments[0])?, arguments[1].integer())))
+}
+
+pub(super) fn units_to_timestamp(arguments: &[Datum]) -> Result<Datum> {
+    checked_timestamp(to_timestamp(arguments[1].integer(), fixed_us(&arguments[0])?))
 }
 
 fn unit_interval(unit: TimeUnit) -> Interval {
@@ -278,43 +258,4 @@ pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
             "invalid input for type INTERVAL: '{text:.40}'; expected a value such as '1 hour 30 minutes'"
         ))
     })
-}
-
-/// Implements the numeric patterns of PostgreSQL's TO_CHAR. Double-quoted text is copied verbatim.
-fn to_char(arguments: &[Datum]) -> Result<Datum> {
-    let formatted = Datum::Timestamp(valid_micros(&arguments[0])?).to_string();
-    let patterns = [
-        ("YYYY", 0..4),
-        ("YY", 2..4),
-        ("MM", 5..7),
-        ("DD", 8..10),
-        ("HH24", 11..13),
-        ("MI", 14..16),
-        ("SS", 17..19),
-        ("MS", 20..23),
-        ("US", 20..26),
-    ];
-    let (mut rest, mut output, mut is_quoted) = (arguments[1].as_str(), String::new(), false);
-    while let Some(character) = rest.chars().next() {
-        let begins =
-            |name: &str| rest.get(..name.len()).is_some_and(|start| start.eq_ignore_ascii_case(name));
-        let consumed = match patterns.iter().find(|(name, _)| !is_quoted && begins(name)) {
-            Some((name, digits)) => {
-                output += &formatted[digits.clone()];
-                name.len()
-            }
-            None if !is_quoted && character.is_alphabetic() && character != 'T' => {
-                return Err(SqlError::value(
-                    "unsupported TO_CHAR pattern; expected YYYY, YY, MM, DD, HH24, MI, SS, MS or US",
-                ));
-            }
-            None => {
-                is_quoted ^= character == '"';
-                output.extend((character != '"').then_some(character));
-                character.len_utf8()
-            }
-        };
-        rest = &rest[consumed..];
-    }
-    text(&output)
 }

@@ -5,7 +5,6 @@ use crate::{
     Datum, RowIterator, SqlError, SqlType,
     budget::{Budget, check_array},
     error::Result,
-    functions::array::bound,
 };
 use std::borrow::Cow;
 
@@ -95,6 +94,11 @@ const SETS: &[SetEntry] = &[
         Ok(if a.get(2) == Some(&true.into()) { Box::new(all.rev()) } else { Box::new(all) })
     }),
 ];
+
+/// Returns `bound`, or NULL if the array is empty or the requested dimension is not 1.
+fn bound(arguments: &[Datum], bound: i64) -> Datum {
+    (arguments[1].integer() == 1 && !arguments[0].elements().is_empty()).then_some(bound).into()
+}
 
 /// An array under construction, which enforces the size limit as it grows.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// The maximum number of arguments of a function.
-const ARGUMENTS_MAX: usize = 100;
+pub(crate) const ARGUMENTS_MAX: usize = 100;
 
 /// Returns the preferred type of a type's category, which also identifies the category. `Unknown` stands for
 /// the categories without one.

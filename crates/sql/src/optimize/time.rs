@@ -113,9 +113,7 @@ impl Analysis {
     fn is_shifted_time(&mut self, expr: &Expr) -> bool {
         match as_call(expr) {
             ("::timestamp" | "::timestamptz", [source]) => self.is_shifted_time(source),
-            ("timezone", [zone, source]) if is_postgresql_timezone(expr) => {
-                self.is_shifted_time(source) && self.add_zone(zone).is_some()
-            }
+            ("timezone", [zone, source]) => self.is_shifted_time(source) && self.add_zone(zone).is_some(),
             _ => *expr == Expr::Slot(self.time),
         }
     }
@@ -128,11 +126,6 @@ impl Analysis {
         }
         Some(())
     }
-}
-
-/// Returns whether a call of `timezone` changes the type, which VoltDB's function of that name does not.
-fn is_postgresql_timezone(expr: &Expr) -> bool {
-    matches!(expr, Expr::Call(function, _) if function.parameter(1) != function.result)
 }
 
 /// Matches `extract(epoch from source)`.

@@ -78,7 +78,8 @@ impl<'a> Planner<'a> {
 
     /// Resolves an identifier as a function that needs no parentheses, such as NOW.
     pub(super) fn bare_function(&mut self, word: &str) -> Result<Option<Typed>> {
-        let is_function = word == "now" || self.candidates(word).iter().any(|function| function.arity.1 == 0);
+        let is_function = matches!(word, "now" | "pi")
+            || self.candidates(word).iter().any(|function| function.arity.1 == 0);
         is_function.then(|| self.named_call(word, Vec::new())).transpose()
     }
 
@@ -206,7 +207,7 @@ impl<'a> Planner<'a> {
                 let name = names[usize::from(trim_what.is_some())];
                 (name, [expr].into_iter().chain(trim_what).map(|expr| &**expr).collect())
             }
-            E::Position { expr, r#in } => ("position", vec![expr, r#in]),
+            E::Position { expr, r#in } => ("position", vec![r#in, expr]),
             E::Ceil { expr, field } if no_scale(field) => ("ceiling", vec![expr]),
             E::Floor { expr, field } if no_scale(field) => ("floor", vec![expr]),
             E::AtTimeZone { timestamp, time_zone } => ("timezone", vec![time_zone, timestamp]),
@@ -232,7 +233,25 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             return self.postgres_apply(name, arguments);
         }
-        self.invoke(self.overload(name, &arguments)?, arguments)
+        self.invoke(self.voltdb_function(name, &arguments)?, arguments)
+    }
+
+    /// Resolves a call under VoltDB conventions, where VoltDB's overloads take precedence over the library's.
+    fn voltdb_function(&self, name: &str, arguments: &[Typed]) -> Result<Function> {
+        let types = Vec::from_iter(arguments.iter().map(|argument| argument.sql_type));
+        let has_overloads = !self.candidates(name).is_empty();
+        if has_overloads && let Ok(function) = self.overload(name, arguments) {
+            return Ok(function);
+        }
+        if let Some(Resolved::Scalar(function)) = functions::from_library(name, &types)? {
+            return Ok(function);
+        }
+
+        // Nothing accepts the arguments. `overload` reports VoltDB's signatures, or suggests a similar name.
+        match postgres::mismatch(name, &types) {
+            Some(error) if !has_overloads => Err(error),
+            _ => self.overload(name, arguments),
+        }
     }
 
     /// Finds a function of the extension or of VoltDB. Selects the first matching overload among those that
@@ -240,8 +259,7 @@ impl<'a> Planner<'a> {
     pub(super) fn overload(&self, name: &str, arguments: &[Typed]) -> Result<Function> {
         let candidates = self.candidates(name);
         if candidates.is_empty() {
-            let more = postgres::function_names().filter(|_| self.is_postgresql());
-            let hint = did_you_mean(name, functions::function_names().chain(more));
+            let hint = did_you_mean(name, functions::function_names().chain(postgres::function_names()));
             return Err(SqlError::new(
                 ErrorKind::UnknownFunction,
                 format!("function {} does not exist{hint}", name.to_uppercase()),
@@ -288,8 +306,6 @@ impl<'a> Planner<'a> {
                 (Pattern::Printable, _) => SqlType::Text,
                 (Pattern::Number, SqlType::Unknown) => SqlType::Float,
                 (Pattern::Number, number) => number.voltdb().max(SqlType::BigInt),
-                (Pattern::Array, array) => resolve_unknown(array.array()),
-                (Pattern::Element, _) => first.element().unwrap_or_default(),
                 (Pattern::Same, _) => first,
                 (Pattern::Any, any) => resolve_unknown(any),
             };
@@ -298,7 +314,6 @@ impl<'a> Planner<'a> {
         }
         let sql_type = match function.result {
             Pattern::Type(sql_type) => sql_type,
-            Pattern::Element => first.element().unwrap_or_default(),
             _ => first,
         };
         Ok(Typed::new(Expr::Call(Arc::new(function), exprs), sql_type))
@@ -337,8 +352,12 @@ impl<'a> Planner<'a> {
                 }
                 _ => resolve(&types)?,
             }
+        } else if postgres::returns_set(name)
+            && let Some(Resolved::Set(function)) = functions::from_library(name, &types)?
+        {
+            Some(function)
         } else {
-            functions::table_function(name, &types)
+            None
         };
         let Some(function) = from_extension.or(built_in) else { return Ok(None) };
         let converted =
@@ -374,9 +393,8 @@ fn accepts(pattern: Pattern, given: SqlType) -> bool {
             given.common(wanted) == Some(wanted) || given.is_integer() && wanted.is_integer()
         }
         Pattern::Number => given.is_number(),
-        Pattern::Array => given.element().is_some(),
         Pattern::Unit => given == SqlType::Text,
-        Pattern::Any | Pattern::Printable | Pattern::Element | Pattern::Same => true,
+        Pattern::Any | Pattern::Printable | Pattern::Same => true,
     }
 }
 

@@ -40,7 +40,7 @@ impl<'a> Planner<'a> {
             }
             E::Like { negated, any: false, expr: text, pattern, escape_char }
             | E::ILike { negated, any: false, expr: text, pattern, escape_char } => {
-                let name = if matches!(expr, E::Like { .. }) { "_like" } else { "_ilike" };
+                let name = if matches!(expr, E::Like { .. }) { "~~" } else { "~~*" };
                 let arguments = self.exprs([&**text, pattern])?;
                 self.like(name, arguments, escape_char.as_ref())?.negated_if(*negated)
             }
@@ -137,8 +137,7 @@ impl<'a> Planner<'a> {
                 ));
             }
             "~~" | "~~*" => {
-                let name = if plain == "~~" { "_like" } else { "_ilike" };
-                return Ok(Typed::boolean(self.like(name, vec![left, right], None)?.negated_if(is_negated)));
+                return Ok(Typed::boolean(self.like(plain, vec![left, right], None)?.negated_if(is_negated)));
             }
             "distinct" | "identical" => {
                 return Ok(Typed::boolean(

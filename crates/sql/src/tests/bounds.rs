@@ -145,7 +145,7 @@ fn work_within_one_row_can_be_canceled() {
     for text in [
         format!("SELECT regexp_replace(s, '.*[^A-Z]|[A-Z]', '', 'g') FROM {long}"),
         format!("SELECT regexp_replace(s, '(x)?', repeat('\\1', 400000), 'g') FROM {long}"),
-        format!("SELECT s ~ 'A{{900}}[BC]' FROM {long}"),
+        format!("SELECT s ~ '(A{{30}}){{30}}[BC]' FROM {long}"),
         format!("SELECT s LIKE '%{}B' FROM {long}", "A".repeat(60)),
         format!("SELECT ARRAY[{}] FROM {long}", list("s = s", 900)),
         format!("SELECT count(*) FROM {long}, generate_series(1, 900) GROUP BY s"),

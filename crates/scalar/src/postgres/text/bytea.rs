@@ -1,10 +1,10 @@
 //! Binary strings: their text formats, functions and hashes.
 
-use super::{overlay_bounds, substring_length};
+use super::{overlay_bounds, position, substring_length};
 use crate::{
     Datum, SqlError, SqlType,
     error::Result,
-    functions::text::{check_length, position, text},
+    functions::text::{check_length, text},
     postgres::{Entry, invalid_input},
 };
 use base64::{

@@ -3,7 +3,8 @@
 mod bytea;
 mod character;
 mod format;
-mod pattern;
+mod like;
+pub(crate) mod pattern;
 mod regex;
 
 pub(crate) use bytea::bytea_input;
@@ -15,7 +16,7 @@ use crate::{
     Datum, SqlError, SqlType,
     budget::Budget,
     error::Result,
-    functions::text::{check_length, length, pad, position, repeat, replace, text, trim_set},
+    functions::text::{check_length, length, repeat, text},
 };
 use character::{is_alphanumeric, lower, upper};
 use std::collections::BTreeMap;
@@ -124,6 +125,35 @@ const BOUND: &[BoundEntry] = &[
 const SETS: &[SetEntry] = &[("string_to_table", "text, text, text? => text", |a, call| {
     array::rows(string_to_array(a, call.budget)?, call.budget)
 })];
+
+/// Returns the one-based position of `part`, or 0 if it does not occur.
+fn position(text: &str, part: &str) -> Datum {
+    text.find(part).map_or(0, |byte| length(&text[..byte]) + 1).into()
+}
+
+fn replace(whole: &str, old: &str, new: &str) -> Result<Datum> {
+    if old.is_empty() {
+        return text(whole);
+    }
+    check_length(whole.matches(old).count() * new.len())?;
+    text(&whole.replace(old, new))
+}
+
+/// Returns a predicate for the characters to trim. These are given by the second argument and default to a
+/// space.
+fn trim_set(arguments: &[Datum]) -> impl Fn(char) -> bool {
+    let mut characters: Vec<char> = arguments.get(1).map_or(" ", Datum::as_str).chars().collect();
+    characters.sort_unstable();
+    move |character| characters.binary_search(&character).is_ok()
+}
+
+/// Returns the string truncated to the target length, and the padding needed to reach that length.
+fn pad(arguments: &[Datum], wanted: i64) -> Result<(&str, String)> {
+    check_length(wanted as usize)?;
+    let truncated = substring(arguments[0].as_str(), 1, Some(wanted));
+    let fill = arguments.get(2).map_or(" ", Datum::as_str).chars().cycle();
+    Ok((truncated, fill.take((wanted - length(truncated)) as usize).collect()))
+}
 
 fn substring_length(count: i64) -> Result<i64> {
     if count < 0 {

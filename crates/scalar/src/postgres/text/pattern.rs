@@ -3,16 +3,14 @@
 use super::{
     bytea::latin1,
     character::lowercase,
+    like::checked_like,
     regex::{Flags, Matches, Regex},
 };
 use crate::{
     Datum, SqlError,
     budget::Budget,
     error::Result,
-    functions::{
-        pattern::checked_like,
-        text::{check_length, length, text},
-    },
+    functions::text::{check_length, length, text},
     postgres::{
         MeteredEntry, SetEntry,
         array::{self, Builder},
@@ -36,11 +34,7 @@ pub(super) const METERED: &[MeteredEntry] = &[
     ("~*", "text, text -> bool", |a, budget| {
         Ok(Regex::cached(a[1].as_str(), Flags::parse("i")?, budget)?.is_match(a[0].as_str(), budget)?.into())
     }),
-    ("substring", "text, text, text? -> text", |a, budget| {
-        let regex = if a.len() == 3 { similar(a, budget)? } else { regex(a, 2, budget)? };
-        let groups = next_groups(&mut regex.matches(a[0].as_str(), 0), budget)?;
-        Ok(groups.elements().first().cloned().into())
-    }),
+    ("substring", "text, text, text? -> text", matching_substring),
     ("regexp_match", "text, text, text? -> text[]", |a, budget| {
         next_groups(&mut regex(a, 2, budget)?.matches(a[0].as_str(), 0), budget)
     }),
@@ -84,6 +78,22 @@ pub(super) const SETS: &[SetEntry] = &[
         array::rows(all.finish(), call.budget)
     }),
 ];
+
+/// Implements `substring` with a regular expression, or with a SIMILAR TO pattern and an escape character.
+pub(crate) fn matching_substring(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+    let regex = if arguments.len() == 3 { similar(arguments, budget)? } else { regex(arguments, 2, budget)? };
+    let groups = next_groups(&mut regex.matches(arguments[0].as_str(), 0), budget)?;
+    Ok(groups.elements().first().cloned().into())
+}
+
+/// Implements VoltDB's `REGEXP_POSITION`, whose pattern has Perl's syntax. Perl would choose a match of
+/// another length, but at the same position.
+pub(crate) fn perl_position(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
+    let whole = arguments[0].as_str();
+    let flags = Flags::parse(arguments.get(2).map_or("", Datum::as_str))?.with_perl_syntax();
+    let found = Regex::cached(arguments[1].as_str(), flags, budget)?.matches(whole, 0).next(budget)?;
+    Ok(found.map_or(0, |found| length(&whole[..found.start]) + 1).into())
+}
 
 /// Returns the escape character, which is the third argument or a backslash.
 fn escape(arguments: &[Datum]) -> Result<Option<char>> {

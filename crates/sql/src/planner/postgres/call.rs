@@ -73,8 +73,8 @@ impl<'a> Planner<'a> {
         let types: Vec<SqlType> = arguments.iter().map(|argument| argument.sql_type).collect();
         let function = match postgres::resolve(name, &types, self.context.time_zone)? {
             Some(Resolved::Scalar(function)) => function,
-            // VoltDB's functions of these names would read an integer as a timestamp, and ignore the zone.
-            _ if matches!(name, "date_trunc" | "date_bin" | "timezone" | "to_char")
+            // VoltDB's function of this name would read an integer as a timestamp, and ignore the zone.
+            _ if name == "date_trunc"
                 && let Some(error) = postgres::mismatch(name, &types) =>
             {
                 return Err(error);

@@ -1,5 +1,7 @@
 //! Compiles PostgreSQL's regular expression syntax to an automaton, in one pass.
 
+mod perl;
+
 use super::{Flags, Node, Regex, Set, Shape, State};
 use crate::{ErrorKind, SqlError, budget::Budget, error::Result, postgres::text::character::is_space};
 use std::rc::Rc;
@@ -12,9 +14,18 @@ const FOLDED_CHARACTERS_MAX: usize = 1 << 18;
 const STEPS_PER_SET: usize = 256;
 
 pub(super) fn compile(pattern: &str, flags: Flags, budget: &mut Budget<'_>) -> Result<Regex> {
-    let (states, groups, depth, folded, is_in_look) = Default::default();
-    let mut compiler =
-        Compiler { pattern, rest: pattern, flags, states, groups, depth, folded, is_in_look, budget };
+    let mut compiler = Compiler {
+        pattern,
+        rest: pattern,
+        flags,
+        states: Vec::new(),
+        groups: 0,
+        depth: 0,
+        folded: 0,
+        properties: 0,
+        is_in_look: false,
+        budget,
+    };
     compiler.check_limit(pattern.len(), PATTERN_BYTES_MAX, "bytes")?;
     compiler.budget.spend(8 * pattern.len())?;
     compiler.options()?;
@@ -35,6 +46,7 @@ struct Compiler<'a, 'b> {
     groups: usize,
     depth: usize,
     folded: usize,
+    properties: usize,
     /// Whether this is inside a lookahead or lookbehind constraint, where parentheses do not capture.
     is_in_look: bool,
     budget: &'a mut Budget<'b>,
@@ -46,6 +58,8 @@ enum Item<'a> {
     Range(char, char),
     /// The name of a class, and whether it is complemented.
     Class(&'a str, bool),
+    /// The characters that have a Unicode property.
+    Property(regex_syntax::hir::ClassUnicode),
 }
 
 impl Node {
@@ -137,6 +151,7 @@ impl<'a> Compiler<'a, '_> {
         if let Some((letters, rest)) = self.rest.strip_prefix("(?").and_then(|rest| rest.split_once(')'))
             && letters.starts_with(char::is_alphabetic)
             && !letters.contains('g')
+            && !self.flags.is_perl
         {
             (self.flags, self.rest) = (letters.chars().try_fold(self.flags, Flags::with)?, rest);
         }
@@ -147,6 +162,7 @@ impl<'a> Compiler<'a, '_> {
     fn branches(&mut self, end: &str) -> Result<Node> {
         self.check_limit(self.depth, DEPTH_MAX, "levels of parentheses")?;
         self.depth += 1;
+        let outer_flags = self.flags;
         let (start, mut branches, mut jumps) = (self.states.len(), Vec::new(), Vec::new());
         let mut branch = self.branch()?;
         while self.skip("|") {
@@ -156,6 +172,7 @@ impl<'a> Compiler<'a, '_> {
             branches.push(std::mem::replace(&mut branch, self.branch()?));
         }
         self.depth -= 1;
+        self.flags = outer_flags;
         if end.is_empty() != self.rest.is_empty() || !self.skip(end) {
             return Err(self.invalid("unbalanced parentheses"));
         }
@@ -204,6 +221,9 @@ impl<'a> Compiler<'a, '_> {
             [kind @ (b'^' | b'$'), ..] if self.flags.anchors_at_newline => (kind, 1),
             [b'^', ..] => (b'A', 1),
             [b'$', ..] => (b'Z', 1),
+            [b'\\', b'b', ..] if self.flags.is_perl => (b'y', 2),
+            [b'\\', b'B', ..] if self.flags.is_perl => (b'Y', 2),
+            [b'\\', b'z', ..] if self.flags.is_perl => (b'Z', 2),
             [b'\\', kind, ..] if b"AZmMyY".contains(&kind) => (kind, 2),
             _ if self.rest.starts_with("[[:<:]]") => (b'm', 7),
             _ if self.rest.starts_with("[[:>:]]") => (b'M', 7),
@@ -218,6 +238,7 @@ impl<'a> Compiler<'a, '_> {
             return Err(self.invalid("a quantifier has nothing to repeat"));
         }
         match self.character()? {
+            '(' if self.flags.is_perl && self.skip("?") => self.perl_group(),
             '(' if self.skip("?:") || self.is_in_look => self.branches(")"),
             '(' => {
                 self.groups += 1;
@@ -226,6 +247,11 @@ impl<'a> Compiler<'a, '_> {
                 Ok(Node { shape: Some(Box::new(Shape::Group(number, body))), ..group })
             }
             '[' => self.bracket(),
+            '.' if self.flags.stops_at_newline => {
+                let mut newline = Set::default();
+                newline.add_range('\n', '\n', false);
+                self.consume(newline, true)
+            }
             '.' => self.consume(Set::default(), true),
             '\\' => self.escape().and_then(|item| self.single(item)),
             other => self.single(Item::Character(other)),
@@ -242,8 +268,11 @@ impl<'a> Compiler<'a, '_> {
                 self.rest = rest;
                 let (min, has_comma) = (self.number(10, 1, 9).unwrap_or(0), self.skip(","));
                 let max = if has_comma { self.number(10, 1, 9) } else { Some(min) };
-                if !self.skip("}") || !(min..=255).contains(&max.unwrap_or(min)) {
-                    return Err(self.invalid("expected a bound such as {2,5}, with counts up to 255"));
+                let limit = if self.flags.is_perl { 65_535 } else { 255 };
+                if !self.skip("}") || !(min..=limit).contains(&max.unwrap_or(min)) {
+                    return Err(
+                        self.invalid(&format!("expected a bound such as {{2,5}}, with counts up to {limit}"))
+                    );
                 }
                 (min as usize, max.map(|max| max as usize), has_comma)
             }
@@ -299,6 +328,8 @@ impl<'a> Compiler<'a, '_> {
             'c' => Some(self.character()? as u32 & 31),
             'u' => self.number(16, 4, 4),
             'U' => self.number(16, 8, 8),
+            'p' | 'P' if self.flags.is_perl => return self.perl_property(letter),
+            'x' if self.flags.is_perl => self.perl_code_point(),
             'x' => self.number(16, 1, 255),
             'a'..='z' | 'A'..='Z' => {
                 "abBefnrtv".find(letter).map(|at| b"\x07\x08\\\x1b\x0c\n\r\t\x0b"[at].into())
@@ -312,6 +343,10 @@ impl<'a> Compiler<'a, '_> {
     /// Compiles a bracket expression after its `[`.
     fn bracket(&mut self) -> Result<Node> {
         let (is_negated, mut set) = (self.skip("^"), Set::default());
+        if is_negated && self.flags.stops_at_newline && !self.flags.is_perl {
+            set.add_range('\n', '\n', false);
+        }
+
         let has_range = |rest: &str| rest.starts_with('-') && !rest.starts_with("-]");
         loop {
             let mut item = self.bracket_item()?;
@@ -362,6 +397,12 @@ impl<'a> Compiler<'a, '_> {
                 set.add_range(first, last, self.flags.ignores_case);
                 self.budget.spend(8 * folded)
             }
+            Item::Property(class) => {
+                for range in class.iter() {
+                    set.add_range(range.start(), range.end(), false);
+                }
+                Ok(())
+            }
             Item::Class(name, is_complement) => {
                 set.add_class(name, is_complement).ok_or_else(|| self.invalid("unknown character class"))
             }
@@ -374,10 +415,7 @@ impl<'a> Compiler<'a, '_> {
         self.consume(set, false)
     }
 
-    fn consume(&mut self, mut set: Set, is_negated: bool) -> Result<Node> {
-        if is_negated && self.flags.stops_at_newline {
-            set.add_range('\n', '\n', false);
-        }
+    fn consume(&mut self, set: Set, is_negated: bool) -> Result<Node> {
         self.budget.spend(STEPS_PER_SET)?;
         self.emit(&[State::Consume(Rc::new(set.finish(is_negated)))])?;
         Ok(Node { length: 1, ..Node::default() })

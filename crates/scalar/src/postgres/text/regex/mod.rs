@@ -1,6 +1,6 @@
 //! PostgreSQL's regular expressions, except for back references.
 //!
-//! `regex-automata` returns the match that a backtracking engine would find first. PostgreSQL instead returns
+//! The `regex` crate returns the match that a backtracking engine would find first. PostgreSQL instead returns
 //! the longest match, or the shortest if the pattern starts with a non-greedy quantifier, and then divides it
 //! among the groups by the same rule. Here, each subpattern is a contiguous slice of one Thompson automaton,
 //! so the same simulation finds both the match and its divisions. Every step is charged to the budget.
@@ -21,16 +21,22 @@ const CACHED_MAX: usize = 16;
 pub(super) struct Flags {
     pub(super) is_global: bool,
     ignores_case: bool,
-    /// Whether `.` and negated bracket expressions exclude the newline.
+    /// Whether `.` excludes the newline. Except in Perl's syntax, so do negated bracket expressions.
     stops_at_newline: bool,
     anchors_at_newline: bool,
     is_expanded: bool,
     is_literal: bool,
+    is_perl: bool,
 }
 
 impl Flags {
     pub(super) fn parse(letters: &str) -> Result<Flags> {
         letters.chars().try_fold(Flags::default(), Flags::with)
+    }
+
+    /// Selects Perl's meaning for the constructs that PostgreSQL lacks or reads differently.
+    pub(super) fn with_perl_syntax(self) -> Flags {
+        Flags { is_perl: true, stops_at_newline: true, ..self }
     }
 
     fn with(mut self, letter: char) -> Result<Flags> {

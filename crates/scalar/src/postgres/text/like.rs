@@ -1,44 +1,11 @@
-//! Pattern matching functions: LIKE and regular expressions.
+//! The matcher for LIKE patterns.
 
-use super::{
-    MeteredEntry,
-    regex::Regex,
-    text::{check_length, text},
-};
 use crate::{Datum, ErrorKind, SqlError, budget::Budget, error::Result};
-use std::rc::Rc;
-
-pub(super) const METERED: &[MeteredEntry] = &[
-    ("_like", "text, text, text -> boolean", |a, budget| {
-        checked_like(a[0].as_str(), a[1].as_str(), a[2].as_str().chars().next(), budget)
-    }),
-    ("_ilike", "text, text, text -> boolean", |a, budget| {
-        checked_like(
-            &a[0].as_str().to_lowercase(),
-            &a[1].as_str().to_lowercase(),
-            a[2].as_str().chars().next(),
-            budget,
-        )
-    }),
-    ("regexp_like", "text, text, text? -> boolean", |a, budget| {
-        Ok(regex(&a[1], a.get(2), budget)?.is_match(a[0].as_str(), budget)?.into())
-    }),
-    ("regexp_position", "text, text, text? -> bigint", |a, budget| {
-        let found = regex(&a[1], a.get(2), budget)?.first(a[0].as_str(), budget)?;
-        Ok(found.map_or(0, |found| a[0].as_str()[..found.whole().start].chars().count() as i64 + 1).into())
-    }),
-    ("regexp_replace", "text, text, text, text? -> text", replace),
-    // As in PostgreSQL, returns the first capture group, or the whole match if the pattern has no groups.
-    ("substring", "text, text -> text", |a, budget| {
-        let (whole, regex) = (a[0].as_str(), regex(&a[1], None, budget)?);
-        Ok(regex.first(whole, budget)?.and_then(|found| found.group(regex.has_groups().into(), whole)).into())
-    }),
-];
 
 /// Limit on the worst-case cost of LIKE, which is the string length times the pattern length.
 const LIKE_STEPS_MAX: usize = 1 << 26;
 
-pub(crate) fn checked_like(
+pub(super) fn checked_like(
     text: &str,
     pattern: &str,
     escape: Option<char>,
@@ -80,36 +47,6 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
             (text, pattern) = (from.clone(), rest.clone());
         }
     }
-}
-
-/// Compiles `pattern`. The flag `i` makes it case-insensitive.
-fn regex(pattern: &Datum, flags: Option<&Datum>, budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
-    Regex::cached(pattern.as_str(), flags.is_some_and(|flags| flags.as_str().contains('i')), budget)
-}
-
-/// Replaces the first match, or all matches with the flag `g`. `\1` to `\9` insert capture groups.
-fn replace(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
-    let (whole, regex) = (arguments[0].as_str(), regex(&arguments[1], arguments.get(3), budget)?);
-    let is_global = arguments.get(3).is_some_and(|flags| flags.as_str().contains('g'));
-    let (mut replaced, mut end) = (String::new(), 0);
-    let mut next = regex.first(whole, budget)?;
-    while let Some(found) = next {
-        budget.spend(arguments[2].as_str().len())?;
-        replaced += &whole[end..found.whole().start];
-        end = found.whole().end;
-        next = if is_global { regex.next(whole, end, budget)? } else { None };
-        let mut characters = arguments[2].as_str().chars();
-        while let Some(character) = characters.next() {
-            match (character == '\\').then(|| characters.next()).flatten() {
-                Some(digit @ '1'..='9') => {
-                    replaced += found.group(digit as usize - '0' as usize, whole).unwrap_or("");
-                }
-                escaped => replaced.push(escaped.unwrap_or(character)),
-            }
-            check_length(replaced.len())?;
-        }
-    }
-    text(&(replaced + &whole[end..]))
 }
 
 #[cfg(test)]
