@@ -49,7 +49,6 @@ mod scan;
 mod scan_limit;
 mod scores;
 mod signatures;
-mod sliding_sums;
 mod syntax;
 mod timetable;
 mod totals;

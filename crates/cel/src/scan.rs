@@ -11,7 +11,6 @@ use crate::{
     inputs::RuleInputs,
     observed::Observed,
     scalar::Kind,
-    sliding_sums::{PastRows, SlidingSums},
 };
 use arrayvec::ArrayVec;
 use tollgate_schema::row::RowRef;
@@ -40,8 +39,6 @@ pub(crate) struct HistoryScan {
     row_aggregates: Vec<(usize, usize)>,
     /// Whether any query may read a string column.
     reads_strings: bool,
-    /// The fast path, present as long as it supports every query.
-    sliding_sums: Option<SlidingSums>,
 }
 
 #[derive(Debug)]
@@ -77,7 +74,6 @@ impl HistoryScan {
             output_count: 0,
             row_aggregates: Vec::new(),
             reads_strings: false,
-            sliding_sums: Some(SlidingSums::default()),
         };
         queries.iter().for_each(|&(query, index)| scan.add(code, query, index));
         Some(scan)
@@ -98,7 +94,6 @@ impl HistoryScan {
     fn add(&mut self, code: &Code, query: usize, index: usize) {
         let aggregate = &code.aggregates[index];
         aggregate.visit_row_parts(|part| self.reads_strings |= reads_strings(code, part));
-        let sliding_sums = self.sliding_sums.take();
         let Some((filters, computation)) = computation(code, aggregate) else {
             self.row_aggregates.push((query, index));
             return;
@@ -111,8 +106,6 @@ impl HistoryScan {
             self.all = self.all.zip(span).map(|(all, span)| all.widened(span));
             self.windows.len() - 1
         });
-        let sliding = sliding_sums.zip(self.spans[window]).filter(|_| filters.is_empty());
-        self.sliding_sums = sliding.and_then(|(sums, span)| sums.with_query(query, span, computation));
         let output = Output { query, aggregate: index, window, computation };
         self.output_count += 1;
         match self.groups.iter_mut().find(|group| group.filters == filters) {
@@ -142,33 +135,7 @@ impl HistoryScan {
             self.set_all_missing(first, results);
             return Some(0);
         }
-        let HistoryScan { entity, history, time_offset, .. } = *self;
-        let past = PastRows { inputs, entity, history, time_offset, at_us: scope.at_us };
-        let rows = self
-            .sliding_sums
-            .as_ref()
-            .filter(|_| rows_max == usize::MAX)
-            .and_then(|sums| sums.observe(past, first, results));
-        rows.or_else(|| self.observe_in_batches(scope, inputs, rows_max, first, results))
-    }
 
-    /// Sets the result of every query to missing.
-    fn set_all_missing(&self, first: usize, results: &mut [Observed]) {
-        let grouped = self.groups.iter().flat_map(|group| &group.outputs).map(|output| output.query);
-        for query in grouped.chain(self.row_aggregates.iter().map(|(query, _)| *query)) {
-            results[query - first] = Observed::Missing;
-        }
-    }
-
-    #[inline(never)]
-    fn observe_in_batches<'a>(
-        &'a self,
-        scope: &Scope<'a>,
-        inputs: &'a impl RuleInputs,
-        rows_max: usize,
-        first: usize,
-        results: &mut [Observed],
-    ) -> Option<usize> {
         let mut ranges = Ranges::new(self, scope);
         let mut selected = WindowMasks::new(self.windows.len());
         let mut row_aggregates = Vec::new();
@@ -236,6 +203,14 @@ impl HistoryScan {
             }
         }
         Some(earlier_rows + rows.rows.len())
+    }
+
+    /// Sets the result of every query to missing.
+    fn set_all_missing(&self, first: usize, results: &mut [Observed]) {
+        let grouped = self.groups.iter().flat_map(|group| &group.outputs).map(|output| output.query);
+        for query in grouped.chain(self.row_aggregates.iter().map(|(query, _)| *query)) {
+            results[query - first] = Observed::Missing;
+        }
     }
 
     /// Collects the rows in a range. `flush` receives each full batch and the next timestamp, and returns
