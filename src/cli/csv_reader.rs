@@ -4,6 +4,7 @@
 use csv::{ByteRecord, StringRecord};
 use std::io::BufRead;
 use tollgate_config::limits::FRAME_BYTES_MAX;
+use tollgate_formats::csv::{FieldDecoder, FieldEnd, Syntax, Trim, is_line_break};
 use tollgate_schema::types::VALUE_BYTES_MAX;
 
 /// Limit on the fields of a record, above the column count of any table.
@@ -44,19 +45,27 @@ pub(super) enum ReadError {
 /// A streaming reader of records.
 pub(super) struct Records<R> {
     input: R,
-    splitter: Splitter,
+    syntax: Syntax,
+    /// The current line.
+    line: u64,
+    /// An empty record to reuse.
+    spare: Option<ByteRecord>,
+    /// The bytes and fields of the previous record. The next one is usually similar.
+    previous_size: (usize, usize),
     ended: bool,
 }
 
 impl<R: BufRead> Records<R> {
     pub(super) fn new(input: R, separator: u8) -> Records<R> {
-        Records { input, splitter: Splitter::new(separator), ended: false }
+        let field_bytes_max = VALUE_BYTES_MAX as usize;
+        let syntax = Syntax { separator, trim: Trim::AfterQuotes, field_bytes_max, ..Syntax::default() };
+        Records { input, syntax, line: 1, spare: None, previous_size: (0, 0), ended: false }
     }
 
     /// Treats quotes as ordinary characters.
     #[cfg(feature = "demo")]
     pub(super) fn without_quoting(mut self) -> Records<R> {
-        self.splitter.quoting = false;
+        self.syntax.quote = None;
         self
     }
 
@@ -70,25 +79,89 @@ impl<R: BufRead> Records<R> {
         let Some(next) = self.next_record()? else { return Ok(false) };
         let mut spare = std::mem::replace(record, next).fields.into_byte_record();
         spare.clear();
-        self.splitter.spare = Some(spare);
+        self.spare = Some(spare);
         Ok(true)
     }
 
     /// Like [`Records::next_record`], without UTF-8 validation.
     pub(super) fn next_raw_record(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
-        while !self.ended {
-            let bytes = self.input.fill_buf()?;
-            if bytes.is_empty() {
-                self.ended = true;
-                return self.splitter.end();
+        self.skip_while(is_line_break)?;
+        if self.ended {
+            return Ok(None);
+        }
+
+        let line = self.line;
+        let (bytes, count) = self.previous_size;
+        let mut fields = self.spare.take().unwrap_or_else(|| ByteRecord::with_capacity(bytes, count));
+        let malformed = self.read_fields(&mut fields)?.map(|(field, reason)| (field, reason.to_string()));
+        if malformed.is_some() {
+            self.skip_while(|byte| !is_line_break(byte))?;
+        }
+
+        self.previous_size = (fields.as_slice().len(), fields.len());
+        Ok(Some(Record { line, fields, malformed }))
+    }
+
+    /// Reads to the end of a record. If it is malformed, stops and returns the field's index and the reason.
+    fn read_fields(&mut self, fields: &mut ByteRecord) -> Result<Option<(usize, &'static str)>, ReadError> {
+        let mut decoder = FieldDecoder::new(self.syntax);
+        loop {
+            let mut rest = self.input.fill_buf()?;
+            let available = rest.len();
+            self.ended = available == 0;
+
+            while let Some(field) = decoder.next_field(&mut rest, self.ended) {
+                let line = self.line;
+                let index = fields.len();
+                fields.push_field(&field.text);
+                if field.is_quoted {
+                    self.line += field.text.iter().filter(|byte| **byte == b'\n').count() as u64;
+                }
+
+                let open_quote = |problem| Err(ReadError::OpenQuote { line, field: index, problem });
+                let result = match field.end {
+                    FieldEnd::UnclosedQuote => open_quote("is never closed"),
+                    FieldEnd::TooLong if field.is_quoted => {
+                        open_quote("is not closed within 1 MiB, the maximum value size")
+                    }
+                    FieldEnd::TooLong => Ok(Some((index, "the value exceeds the size limit of 1 MiB"))),
+                    FieldEnd::TextAfterQuote if self.line > line => {
+                        open_quote("ends in the middle of another line")
+                    }
+                    FieldEnd::TextAfterQuote => Ok(Some((
+                        index,
+                        "unexpected text after the closing quote; double any quote inside a quoted field",
+                    ))),
+                    _ if fields.len() > FIELDS_MAX || fields.as_slice().len() > FRAME_BYTES_MAX => {
+                        Ok(Some((fields.len(), "the line exceeds the maximum row size")))
+                    }
+                    FieldEnd::LineBreak | FieldEnd::EndOfData => Ok(None),
+                    FieldEnd::Separator => continue,
+                };
+
+                let consumed = available - rest.len();
+                self.input.consume(consumed);
+                return result;
             }
-            let (taken, record) = self.splitter.take_from(bytes)?;
-            self.input.consume(taken);
-            if record.is_some() {
-                return Ok(record);
+            self.input.consume(available);
+        }
+    }
+
+    /// Skips matching bytes and counts the line breaks among them. CRLF is one line break.
+    fn skip_while(&mut self, is_skipped: impl Fn(u8) -> bool) -> std::io::Result<()> {
+        let mut previous = 0;
+        while !self.ended {
+            match self.input.fill_buf()?.first() {
+                None => self.ended = true,
+                Some(&byte) if is_skipped(byte) => {
+                    self.line += u64::from(byte == b'\r' || byte == b'\n' && previous != b'\r');
+                    previous = byte;
+                    self.input.consume(1);
+                }
+                Some(_) => break,
             }
         }
-        Ok(None)
+        Ok(())
     }
 }
 
@@ -105,188 +178,6 @@ pub(super) fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<(
 pub(super) fn first_record(bytes: &[u8], separator: u8) -> StringRecord {
     let first = Records::new(bytes, separator).next_record().ok().flatten();
     first.map_or_else(StringRecord::new, |record| record.fields)
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    FieldStart,
-    Plain,
-    Quoted,
-    /// After a quote in a quoted field, which closes the field unless another quote follows.
-    Closed,
-    /// Skipping the rest of a malformed line.
-    Skipping,
-}
-
-/// The parser's state machine. It performs no IO.
-struct Splitter {
-    separator: u8,
-    quoting: bool,
-    state: State,
-    /// The current line.
-    line: u64,
-    /// The first line of the current record.
-    record_line: u64,
-    /// The first line of the last quoted field.
-    quote_line: u64,
-    /// Whether the last byte was CR, so that CRLF counts as one line break.
-    after_return: bool,
-    field: Vec<u8>,
-    fields: ByteRecord,
-    /// An empty record to reuse.
-    spare: Option<ByteRecord>,
-    malformed: Option<(usize, String)>,
-}
-
-impl Splitter {
-    fn new(separator: u8) -> Splitter {
-        Splitter {
-            separator,
-            quoting: true,
-            state: State::FieldStart,
-            line: 1,
-            record_line: 1,
-            quote_line: 1,
-            after_return: false,
-            field: Vec::new(),
-            fields: ByteRecord::new(),
-            spare: None,
-            malformed: None,
-        }
-    }
-
-    /// Returns the number of bytes consumed and the record they complete, if any.
-    fn take_from(&mut self, bytes: &[u8]) -> Result<(usize, Option<Record<ByteRecord>>), ReadError> {
-        let start = self.take_plain_fields(bytes);
-        for (at, &byte) in bytes.iter().enumerate().skip(start) {
-            if self.take(byte)? {
-                return Ok((at + 1, Some(self.record())));
-            }
-        }
-        Ok((bytes.len(), None))
-    }
-
-    /// Consumes the unquoted fields at the start of a record, except its last field, and returns their length
-    /// in bytes. This is much faster than the state machine. It reads too few bytes to exceed any limit.
-    fn take_plain_fields(&mut self, bytes: &[u8]) -> usize {
-        if self.state != State::FieldStart || !self.fields.is_empty() {
-            return 0;
-        }
-        let mut start = usize::from(self.after_return && bytes.first() == Some(&b'\n'));
-        for (at, &byte) in bytes.iter().enumerate().take(FIELDS_MAX).skip(start) {
-            if byte == self.separator {
-                self.fields.push_field(&bytes[start..at]);
-                start = at + 1;
-            } else if matches!(byte, b'"' | b'\n' | b'\r') {
-                break;
-            }
-        }
-        self.after_return &= start == 0;
-        start
-    }
-
-    /// Returns whether the byte ends a record.
-    fn take(&mut self, byte: u8) -> Result<bool, ReadError> {
-        let is_second_of_line_end = std::mem::replace(&mut self.after_return, byte == b'\r') && byte == b'\n';
-        if is_second_of_line_end && self.state != State::Quoted {
-            return Ok(false);
-        }
-        if self.state == State::Quoted {
-            return self.take_quoted(byte).map(|()| false);
-        }
-        if matches!(byte, b'\n' | b'\r') {
-            return Ok(self.end_line());
-        }
-        match self.state {
-            State::FieldStart if self.quoting && byte == b'"' => {
-                (self.state, self.quote_line) = (State::Quoted, self.line)
-            }
-            State::Closed if byte == b'"' => {
-                self.field.push(byte);
-                self.state = State::Quoted;
-            }
-            State::Skipping => {}
-            _ if byte == self.separator => self.end_field(),
-            State::Closed if matches!(byte, b' ' | b'\t') => {}
-            State::Closed if self.quote_line == self.line => {
-                self.skip("unexpected text after the closing quote; double any quote inside a quoted field");
-            }
-            State::Closed => return Err(self.open_quote("ends in the middle of another line")),
-            _ if self.field.len() >= VALUE_BYTES_MAX as usize => {
-                self.skip("the value exceeds the size limit of 1 MiB")
-            }
-            _ => {
-                self.field.push(byte);
-                self.state = State::Plain;
-            }
-        }
-        Ok(false)
-    }
-
-    fn take_quoted(&mut self, byte: u8) -> Result<(), ReadError> {
-        match byte {
-            b'"' => self.state = State::Closed,
-            _ if self.field.len() >= VALUE_BYTES_MAX as usize => {
-                return Err(self.open_quote("is not closed within 1 MiB, the maximum value size"));
-            }
-            _ => {
-                self.line += u64::from(byte == b'\n');
-                self.field.push(byte);
-            }
-        }
-        Ok(())
-    }
-
-    fn open_quote(&self, problem: &'static str) -> ReadError {
-        ReadError::OpenQuote { line: self.quote_line, field: self.fields.len(), problem }
-    }
-
-    /// Marks the record as malformed and skips the rest of its line.
-    fn skip(&mut self, reason: &str) {
-        self.malformed = Some((self.fields.len(), reason.to_string()));
-        self.end_field();
-        self.state = State::Skipping;
-    }
-
-    fn end_field(&mut self) {
-        self.fields.push_field(&self.field);
-        self.field.clear();
-        self.state = State::FieldStart;
-        if self.fields.len() > FIELDS_MAX || self.fields.as_slice().len() > FRAME_BYTES_MAX {
-            self.malformed = Some((self.fields.len(), "the line exceeds the maximum row size".to_string()));
-            self.state = State::Skipping;
-        }
-    }
-
-    /// Returns whether the line contained a record.
-    fn end_line(&mut self) -> bool {
-        self.line += 1;
-        let is_blank = self.state == State::FieldStart && self.fields.is_empty();
-        match self.state {
-            _ if is_blank => self.record_line = self.line,
-            State::Skipping => {}
-            _ => self.end_field(),
-        }
-        !is_blank
-    }
-
-    /// Returns the last record of a file that does not end with a line break.
-    fn end(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
-        if self.state == State::Quoted {
-            return Err(self.open_quote("is never closed"));
-        }
-        Ok(self.end_line().then(|| self.record()))
-    }
-
-    fn record(&mut self) -> Record<ByteRecord> {
-        // Consecutive records usually have similar sizes.
-        let similar = || ByteRecord::with_capacity(self.fields.as_slice().len(), self.fields.len());
-        let next = self.spare.take().unwrap_or_else(similar);
-        let (fields, malformed) = (std::mem::replace(&mut self.fields, next), self.malformed.take());
-        let line = std::mem::replace(&mut self.record_line, self.line);
-        self.state = State::FieldStart;
-        Record { line, fields, malformed }
-    }
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@
 mod avro;
 mod cells;
 pub mod columnar;
-mod csv;
+pub mod csv;
 mod decoder;
 mod encoder;
 mod error;

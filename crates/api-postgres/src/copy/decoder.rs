@@ -6,7 +6,9 @@ use crate::{
     message::{Format, Reader},
     types, value,
 };
+use std::borrow::Cow;
 use tollgate_config::limits;
+use tollgate_formats::csv::{CsvField, FieldDecoder, FieldEnd, Syntax};
 use tollgate_sql::{Column, Datum, postgres::TimeZone};
 
 /// The length of the binary header's signature and flags, which precede the length of its extension.
@@ -22,7 +24,7 @@ pub(crate) struct Decoder {
     start: usize,
     /// The progress of the search for the end of the current line, relative to `start`.
     scanned: usize,
-    is_in_quotes: bool,
+    csv_scanner: FieldDecoder,
     /// The number of lines read. In the binary format, each row is a line.
     pub(crate) line: usize,
     expects_header: bool,
@@ -56,18 +58,17 @@ impl Decoder {
             }
         }
         let expects_header = options.has_header || options.format == CopyFormat::Binary;
-        let (buffer, start, scanned, is_in_quotes, line, has_ended) = Default::default();
         Ok(Decoder {
+            csv_scanner: csv_decoder(&options),
             options,
             fields,
             zone,
-            buffer,
-            start,
-            scanned,
-            is_in_quotes,
-            line,
+            buffer: Vec::new(),
+            start: 0,
+            scanned: 0,
+            line: 0,
             expects_header,
-            has_ended,
+            has_ended: false,
         })
     }
 
@@ -82,7 +83,11 @@ impl Decoder {
     pub(crate) fn next_row(&mut self, is_last: bool) -> Result<Option<Vec<Datum>>> {
         let is_binary = self.options.format == CopyFormat::Binary;
         while self.start < self.buffer.len() || is_last && is_binary && self.expects_header {
-            let length = if is_binary { self.binary_length() } else { self.line_length(is_last) };
+            let length = match self.options.format {
+                CopyFormat::Binary => self.binary_length(),
+                CopyFormat::Text => self.text_length(is_last),
+                CopyFormat::Csv => self.csv_length(is_last),
+            };
             let Some(length) = length.filter(|_| !self.has_ended) else {
                 return self.check_incomplete(is_last).map(|()| None);
             };
@@ -164,20 +169,33 @@ impl Decoder {
     }
 
     /// Returns the length of the next line, including its line break, if it is complete.
-    fn line_length(&mut self, is_last: bool) -> Option<usize> {
-        let (data, is_csv) = (&self.buffer[self.start..], self.options.format == CopyFormat::Csv);
-        let (quote, escape) = (self.options.quote(), self.options.escape());
+    fn text_length(&mut self, is_last: bool) -> Option<usize> {
+        let data = &self.buffer[self.start..];
         while let Some(&byte) = data.get(self.scanned) {
-            self.scanned += 1;
-            match byte {
-                b'\n' if !self.is_in_quotes => return Some(self.scanned),
-                b'\\' if !is_csv => self.scanned += 1,
-                _ if is_csv && byte == quote => self.is_in_quotes = !self.is_in_quotes,
-                _ if self.is_in_quotes && byte == escape => self.scanned += 1,
-                _ => {}
+            self.scanned += if byte == b'\\' { 2 } else { 1 };
+            if byte == b'\n' {
+                return Some(self.scanned);
             }
         }
-        (is_last && !self.is_in_quotes).then_some(data.len())
+        is_last.then_some(data.len())
+    }
+
+    /// Returns the length of the next CSV record, including its line break, if it is complete.
+    fn csv_length(&mut self, is_last: bool) -> Option<usize> {
+        let data = &self.buffer[self.start..];
+        let mut rest = &data[self.scanned..];
+        self.scanned = data.len();
+
+        loop {
+            let is_complete = match self.csv_scanner.next_field(&mut rest, is_last)?.end {
+                FieldEnd::UnclosedQuote => return None,
+                FieldEnd::LineBreak => rest.split_off_first() == Some(&b'\n'),
+                end => end == FieldEnd::EndOfData,
+            };
+            if is_complete {
+                return Some(data.len() - rest.len());
+            }
+        }
     }
 
     /// Removes `last` from the end of a line, unless a backslash makes it part of the data.
@@ -191,13 +209,28 @@ impl Decoder {
     fn text_row(&self, line: &[u8]) -> Result<Vec<Datum>> {
         // A skipped header is parsed too. If lines end with only a carriage return, it would hide all rows.
         let skips_header = self.expects_header && !self.options.matches_header;
-        let (mut rest, mut row, mut text) = (Some(line).filter(|_| !self.has_ended), Vec::new(), Vec::new());
+        let mut rest = Some(line).filter(|_| !self.has_ended);
+        let mut row = Vec::new();
         let mut fields = self.fields.iter();
+        let mut csv = csv_decoder(&self.options);
+
         while let Some(data) = rest {
-            text.clear();
             let field = fields.next();
-            let (length, is_quoted) = self.unescape(data, &mut text).map_err(|it| self.locate(it, field))?;
-            rest = data.get(length + 1..);
+            let mut after = data;
+            let CsvField { text, is_quoted, end } = if self.options.format == CopyFormat::Csv {
+                csv.next_field(&mut after, true).expect("the line is complete")
+            } else {
+                text_field(&mut after, self.options.delimiter()).map_err(|error| self.locate(error, field))?
+            };
+            if end == FieldEnd::LineBreak {
+                let problem = "unexpected carriage return; quote or escape it, and end lines with LF or CRLF";
+                return Err(self.locate(malformed(problem), field));
+            }
+
+            let has_separator = end == FieldEnd::Separator;
+            let length = data.len() - after.len() - usize::from(has_separator);
+            rest = has_separator.then_some(after);
+
             let problem = match field {
                 _ if skips_header => continue,
                 None => "extra data after the last expected column".to_string(),
@@ -205,9 +238,9 @@ impl Decoder {
                     format!("missing data for column {}", fields.as_slice()[0].name)
                 }
                 Some(field) if !self.expects_header => {
-                    let written = if is_quoted { &text } else { &data[..length] };
+                    let written = if is_quoted { &*text } else { &data[..length] };
                     let is_null = written == self.options.null() && field.is_null[usize::from(is_quoted)];
-                    row.push(self.value((!is_null).then_some(&text), field, Format::Text));
+                    row.push(self.value((!is_null).then_some(&*text), field, Format::Text));
                     continue;
                 }
                 Some(field) if text == field.name.as_bytes() => continue,
@@ -223,34 +256,38 @@ impl Decoder {
         }
         row.into_iter().collect()
     }
+}
 
-    /// Appends the value of the first field of `data` to `text`. Returns the field's length and whether it
-    /// has quotes.
-    fn unescape(&self, data: &[u8], text: &mut Vec<u8>) -> Result<(usize, bool)> {
-        let (is_csv, delimiter) = (self.options.format == CopyFormat::Csv, self.options.delimiter());
-        let (quote, escape) = (self.options.quote(), self.options.escape());
-        let (mut rest, mut is_in_quotes, mut is_quoted) = (data, false, false);
-        while let Some((&byte, after)) = rest.split_first().filter(|it| is_in_quotes || *it.0 != delimiter) {
-            rest = after;
-            match (byte, rest.first()) {
-                (b'\\', Some(b'.')) if !is_csv => {
-                    return Err(malformed("the end-of-data marker \\. must be alone on its line"));
-                }
-                (b'\\', _) if !is_csv => text.extend(backslash_sequence(&mut rest)),
-                (_, Some(next)) if is_in_quotes && byte == escape && [quote, escape].contains(next) => {
-                    text.extend(rest.split_off_first())
-                }
-                _ if is_csv && byte == quote => (is_in_quotes, is_quoted) = (!is_in_quotes, true),
-                (b'\r', _) if !is_in_quotes => {
-                    return Err(malformed(
-                        "unexpected carriage return; quote or escape it, and end lines with LF or CRLF",
-                    ));
-                }
-                _ => text.push(byte),
+fn csv_decoder(options: &CopyOptions) -> FieldDecoder {
+    FieldDecoder::new(Syntax {
+        separator: options.delimiter(),
+        quote: Some(options.quote()),
+        escape: options.escape,
+        allows_partial_quotes: true,
+        ..Syntax::default()
+    })
+}
+
+/// Consumes a field of the text format, which has backslash sequences instead of quotes.
+fn text_field<'a>(rest: &mut &'a [u8], delimiter: u8) -> Result<CsvField<'a>> {
+    let plain_bytes =
+        rest.iter().take_while(|&&byte| byte != delimiter && !matches!(byte, b'\\' | b'\r')).count();
+    let mut text = Cow::Borrowed(&rest[..plain_bytes]);
+    *rest = &rest[plain_bytes..];
+
+    let end = loop {
+        match rest.split_off_first() {
+            None => break FieldEnd::EndOfData,
+            Some(byte) if *byte == delimiter => break FieldEnd::Separator,
+            Some(b'\r') => break FieldEnd::LineBreak,
+            Some(b'\\') if rest.starts_with(b".") => {
+                return Err(malformed("the end-of-data marker \\. must be alone on its line"));
             }
+            Some(b'\\') => text.to_mut().extend(backslash_sequence(rest)),
+            Some(byte) => text.to_mut().push(*byte),
         }
-        Ok((data.len() - rest.len(), is_quoted))
-    }
+    };
+    Ok(CsvField { text, is_quoted: false, end })
 }
 
 /// Consumes the rest of a backslash sequence, and returns the byte that it stands for.

@@ -1,7 +1,7 @@
 //! Decodes a CSV record into procedure parameters, matching fields by position.
 
+use super::{CsvField, FieldDecoder, FieldEnd, Syntax, Trim};
 use crate::{decoder::Field, error::DecodeError, options::CsvOptions, parameter::excerpt};
-use std::borrow::Cow;
 use tollgate_schema::{codec::ParamWriter, types::Type};
 
 /// A NULL marker that is accepted in addition to the empty field, unless `config.csv.null` is set.
@@ -11,12 +11,6 @@ pub(crate) const NULL_TEXT: &[u8] = b"\\N";
 #[derive(Clone, Debug)]
 pub(crate) struct CsvReader {
     options: CsvOptions,
-}
-
-/// The contents of a field, with quotes and escapes removed.
-struct FieldText<'a> {
-    text: Cow<'a, [u8]>,
-    quoted: bool,
 }
 
 impl CsvReader {
@@ -31,9 +25,17 @@ impl CsvReader {
         fields: &[Field],
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
+        let mut decoder = FieldDecoder::new(Syntax {
+            separator: self.options.separator,
+            quote: Some(self.options.quote),
+            escape: self.options.escape,
+            trim: if self.options.trim_whitespace { Trim::AroundFields } else { Trim::Never },
+            ..Syntax::default()
+        });
+
         let mut rest = Some(without_line_end(value));
         for (number, field) in fields.iter().enumerate() {
-            let Some(bytes) = rest else {
+            let Some(mut bytes) = rest else {
                 // The producer may have been written before the trailing columns were added. In that case the
                 // procedure supplies their values.
                 if fields[number..].iter().all(|field| field.target.omittable) {
@@ -42,10 +44,16 @@ impl CsvReader {
                 let (name, position) = (field.name.clone(), field.position);
                 return Err(DecodeError::Missing { name, position, got: number });
             };
-            let (text, after) = self.next(bytes).map_err(|reason| field.error(reason))?;
-            self.put(&text, field, writer).map_err(|reason| field.error(reason))?;
-            rest = after;
+
+            let found = decoder.next_field(&mut bytes, true).expect("the message is complete");
+            rest = match found.end {
+                FieldEnd::Separator => Some(bytes),
+                FieldEnd::EndOfData => None,
+                end => return Err(field.error(syntax_error(end, bytes))),
+            };
+            self.put(&found, field, writer).map_err(|reason| field.error(reason))?;
         }
+
         match (rest, fields.last()) {
             (None, _) | (Some(b""), None) => Ok(()),
             (Some(_), Some(last)) => {
@@ -59,9 +67,9 @@ impl CsvReader {
     }
 
     #[inline]
-    fn put(&self, field: &FieldText<'_>, to: &Field, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+    fn put(&self, field: &CsvField<'_>, to: &Field, writer: &mut ParamWriter<'_>) -> Result<(), String> {
         let target = to.target;
-        if !field.quoted {
+        if !field.is_quoted {
             if self.is_null(&field.text) {
                 return target.null(writer);
             }
@@ -79,79 +87,15 @@ impl CsvReader {
             Some(null) => text == null.as_bytes(),
         }
     }
+}
 
-    /// Returns the first field and the input after its separator, which is `None` if this is the last field.
-    #[inline]
-    fn next<'a>(&self, bytes: &'a [u8]) -> Result<(FieldText<'a>, Option<&'a [u8]>), String> {
-        let CsvOptions { separator, quote, trim_whitespace: ignore_blanks, .. } = self.options;
-        let start = if ignore_blanks { self.leading_whitespace(bytes) } else { 0 };
-        if bytes.get(start) == Some(&quote) {
-            return self.next_quoted(&bytes[start + 1..]);
-        }
-        let is_end = |byte: &u8| *byte == separator || *byte == b'\n' || *byte == b'\r';
-        let end = bytes.iter().position(is_end).unwrap_or(bytes.len());
-        let rest = match bytes.get(end) {
-            None => None,
-            Some(byte) if *byte == separator => Some(&bytes[end + 1..]),
-            Some(_) => {
-                return Err("unquoted line break; a message must contain exactly one record".to_owned());
-            }
-        };
-        // A field that contains only whitespace becomes empty.
-        let mut text = &bytes[start.min(end)..end];
-        if ignore_blanks {
-            while let [head @ .., b' ' | b'\t'] = text {
-                text = head;
-            }
-        }
-        Ok((FieldText { text: Cow::Borrowed(text), quoted: false }, rest))
-    }
-
-    /// Counts leading spaces and tabs, stopping at the separator.
-    fn leading_whitespace(&self, bytes: &[u8]) -> usize {
-        let is_blank = |byte: &&u8| matches!(byte, b' ' | b'\t') && **byte != self.options.separator;
-        bytes.iter().take_while(is_blank).count()
-    }
-
-    /// Parses a quoted field like `next`. `bytes` starts after the opening quote.
-    fn next_quoted<'a>(&self, bytes: &'a [u8]) -> Result<(FieldText<'a>, Option<&'a [u8]>), String> {
-        let CsvOptions { separator, quote, escape, .. } = self.options;
-        let escape = escape.filter(|escape| *escape != quote);
-        let mut text: Cow<'a, [u8]> = Cow::Borrowed(b"");
-        // Bytes before this offset have been copied into `text`.
-        let mut copied = 0;
-        let mut at = 0;
-        loop {
-            let Some(&byte) = bytes.get(at) else { return Err("unterminated quoted field".to_owned()) };
-            let after = bytes.get(at + 1);
-            let is_escaped = |after: &u8| *after == quote || Some(*after) == escape;
-            if Some(byte) == escape && after.is_some_and(is_escaped) || byte == quote && after == Some(&quote)
-            {
-                // Drop the escape character. The escaped character is copied with the next run of bytes.
-                text.to_mut().extend_from_slice(&bytes[copied..at]);
-                copied = at + 1;
-                at += 2;
-            } else if byte == quote {
-                break;
-            } else {
-                at += 1;
-            }
-        }
-        if copied == 0 {
-            text = Cow::Borrowed(&bytes[..at]);
-        } else {
-            text.to_mut().extend_from_slice(&bytes[copied..at]);
-        }
-        let mut rest = &bytes[at + 1..];
-        if self.options.trim_whitespace {
-            rest = &rest[self.leading_whitespace(rest)..];
-        }
-        let rest = match rest.split_first() {
-            None => None,
-            Some((byte, rest)) if *byte == separator => Some(rest),
-            Some(_) => return Err(format!("unexpected {:?} after the closing quote", excerpt(rest))),
-        };
-        Ok((FieldText { text, quoted: true }, rest))
+/// Describes a field that ends unexpectedly before `rest`.
+#[cold]
+fn syntax_error(end: FieldEnd, rest: &[u8]) -> String {
+    match end {
+        FieldEnd::LineBreak => "unquoted line break; a message must contain exactly one record".to_owned(),
+        FieldEnd::TextAfterQuote => format!("unexpected {:?} after the closing quote", excerpt(rest)),
+        _ => "unterminated quoted field".to_owned(),
     }
 }
 
