@@ -1,11 +1,46 @@
-//! Converts JSON values to SQL values without losing numeric precision.
+//! Converts between JSON and SQL values without losing numeric precision.
 
 use crate::parameter::CSV_NULL;
-use std::fmt;
-use tollgate_schema::{
-    types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Value, check_text_length, convert, number},
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{MapAccess, Visitor},
+    ser::Error,
 };
+use serde_json::value::RawValue;
+use std::{borrow::Cow, fmt};
+use tollgate_schema::{
+    codec::RawParam,
+    types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
+    value::{Value, check_text_length, convert, number, timestamp},
+};
+
+/// A JSON string, copied only if it has escapes.
+#[derive(Deserialize)]
+pub struct Text<'a>(#[serde(borrow)] pub Cow<'a, str>);
+
+/// The unparsed members of a JSON object in source order, including duplicates.
+pub struct Members<'a>(pub Vec<(Cow<'a, str>, &'a RawValue)>);
+
+impl<'a> Deserialize<'a> for Members<'a> {
+    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Members<'a>, D::Error> {
+        deserializer.deserialize_map(Members(Vec::with_capacity(16)))
+    }
+}
+
+impl<'a> Visitor<'a> for Members<'a> {
+    type Value = Members<'a>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_map<A: MapAccess<'a>>(mut self, mut map: A) -> Result<Members<'a>, A::Error> {
+        while let Some((Text(name), value)) = map.next_entry()? {
+            self.0.push((name, value));
+        }
+        Ok(self)
+    }
+}
 
 /// Parses a JSON null, string or number, inferring its SQL type. `target` names the expected type in errors.
 pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, String> {
@@ -18,7 +53,7 @@ pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, Strin
         Some(b'[') => return Err(format!("expected {target}, found an array")),
         Some(b'{') => return Err(format!("expected {target}, found an object")),
         Some(b't' | b'f') => return Err(format!("expected {target}, found {text}")),
-        _ => number::parse_value(text).ok_or_else(|| format!("{text} is out of range for {target}"))?,
+        _ => number::parse_value(text).ok_or_else(|| format!("{text:.40} is out of range for {target}"))?,
     })
 }
 
@@ -41,6 +76,10 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
     if let (Type::Boolean | Type::TinyInt, "true" | "false") = (declared, text) {
         return Ok(Value::from(text == "true"));
     }
+    if let Some(number) = exact_number(text, declared) {
+        return convert(&number, declared).map_err(|error| error.to_string());
+    }
+
     let value = infer_value(text, declared)?;
     let value = match (declared, value) {
         (Type::Varchar { .. }, number @ (Value::BigInt(_) | Value::Decimal(_) | Value::Float(_))) => {
@@ -58,4 +97,90 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
         return check_text_length(text, max, in_bytes).map(|()| value).map_err(|error| error.to_string());
     }
     convert(&value, target).map_err(|error| error.to_string())
+}
+
+/// Parses a number for a numeric type directly, because inferring its type first could round it twice.
+fn exact_number(text: &str, declared: Type) -> Option<Value> {
+    let plain = match declared {
+        Type::Float => return text.parse::<f64>().ok().filter(|number| number.is_finite()).map(Value::Float),
+        Type::Decimal => text.parse().ok().map(Value::Decimal),
+        _ if declared.is_integer() => text.parse().ok().map(Value::BigInt),
+        _ => return None,
+    };
+    plain.or_else(|| number::expand_exponent(text).map(Value::Varchar))
+}
+
+/// The representation of DECIMAL and TIMESTAMP, for which JSON has no types.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Style {
+    /// A string with 12 decimal places, and microseconds since the Unix epoch.
+    Procedure,
+    /// An exact number without trailing zeros, and an ISO 8601 string.
+    Policy,
+}
+
+/// A value that serializes as JSON. VARBINARY is hexadecimal, and a non-finite FLOAT is `null`.
+pub struct JsonValue<'a> {
+    pub value: RawParam<'a>,
+    /// Whether the value belongs to a BOOLEAN column, which stores integers.
+    pub is_boolean: bool,
+    pub style: Style,
+}
+
+impl<'a> JsonValue<'a> {
+    #[inline]
+    pub fn new(value: &'a Value, is_boolean: bool, style: Style) -> JsonValue<'a> {
+        JsonValue { value: value.into(), is_boolean, style }
+    }
+}
+
+impl Serialize for JsonValue<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match (self.value, self.style) {
+            (RawParam::Null | RawParam::Omitted, _) => serializer.serialize_unit(),
+            (RawParam::Varchar(text), _) => serializer.serialize_str(text),
+            (RawParam::Varbinary(bytes), _) => serializer.collect_str(&Value::from(bytes)),
+            (RawParam::Float(number), _) => serializer.serialize_f64(number),
+            (RawParam::Timestamp(micros), Style::Procedure) => serializer.serialize_i64(micros),
+            (RawParam::Timestamp(micros), Style::Policy) => serializer.serialize_str(&timestamp::iso(micros)),
+            (RawParam::Decimal(number), Style::Procedure) => serializer.collect_str(&number),
+            (RawParam::Decimal(number), Style::Policy) => {
+                let padded = number.to_string();
+                let digits = padded.trim_end_matches('0').trim_end_matches('.');
+                serde_json::from_str::<&RawValue>(digits).map_err(S::Error::custom)?.serialize(serializer)
+            }
+            (other, _) => match other.as_integer() {
+                Some(number) if self.is_boolean => serializer.serialize_bool(number != 0),
+                Some(number) => serializer.serialize_i64(number),
+                None => Err(S::Error::custom("a table cell must be a scalar value")),
+            },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_styles_round_trip() {
+        for (declared, as_procedure, as_policy) in [
+            (Type::Boolean, "true", "true"),
+            (Type::BigInt, "9007199254740993", "9007199254740993"),
+            (Type::Float, "1.14", "1.14"),
+            (Type::Decimal, r#""100.000000000000""#, "100"),
+            (Type::Decimal, r#""9007199254740993.500000000000""#, "9007199254740993.5"),
+            (Type::Timestamp, "1500000", r#""1970-01-01T00:00:01.500000Z""#),
+            (Type::Varbinary { max: 2 }, r#""00FF""#, r#""00FF""#),
+            (VARCHAR_DEFAULT, "null", "null"),
+        ] {
+            let value = value_of(as_procedure, declared).unwrap();
+            assert_eq!(value_of(as_policy, declared).unwrap(), value);
+
+            for (style, expected) in [(Style::Procedure, as_procedure), (Style::Policy, as_policy)] {
+                let json = JsonValue::new(&value, declared == Type::Boolean, style);
+                assert_eq!(serde_json::to_string(&json).unwrap(), expected);
+            }
+        }
+    }
 }

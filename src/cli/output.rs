@@ -12,6 +12,7 @@ use std::{
     io::{self, Write},
 };
 use tollgate_client::ResultTable;
+use tollgate_procedures::json::{JsonValue, Style};
 use tollgate_schema::{
     codec::code,
     value::{Value, timestamp},
@@ -212,25 +213,20 @@ pub(super) fn table_json(table: &ResultTable) -> Json {
     let columns =
         table.columns.iter().map(|(name, type_code)| json!({ "name": name, "type": code::name(*type_code) }));
     let rows = table.rows.iter().map(|row| {
-        let cells = table.columns.iter().zip(row).map(|((name, type_code), value)| {
-            (name.clone(), boolean(value, *type_code).map_or_else(|| value_json(value), Json::Bool))
-        });
+        let cells = table
+            .columns
+            .iter()
+            .zip(row)
+            .map(|((name, type_code), value)| (name.clone(), value_json(value, *type_code)));
         Json::Object(cells.collect::<Map<_, _>>())
     });
     json!({ "columns": columns.collect::<Vec<_>>(), "rows": rows.collect::<Vec<_>>() })
 }
 
 /// Converts a value to JSON. Decimals and timestamps become strings, and binary data becomes hexadecimal.
-fn value_json(value: &Value) -> Json {
-    match value {
-        Value::Null => Json::Null,
-        Value::Float(number) => json!(number),
-        Value::Varchar(text) => json!(text),
-        Value::Decimal(_) | Value::Timestamp(_) | Value::Varbinary(_) => json!(value_text(value)),
-        Value::TinyInt(_) | Value::SmallInt(_) | Value::Integer(_) | Value::BigInt(_) => {
-            json!(value.as_integer())
-        }
-    }
+fn value_json(value: &Value, type_code: i8) -> Json {
+    let style = if matches!(value, Value::Timestamp(_)) { Style::Policy } else { Style::Procedure };
+    json!(JsonValue::new(value, boolean(value, type_code).is_some(), style))
 }
 
 /// Groups digits by thousands.

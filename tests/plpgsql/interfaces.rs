@@ -98,6 +98,25 @@ fn string_arguments_have_the_same_value_on_every_interface() {
 }
 
 #[test]
+fn json_topics_pass_arrays_and_documents_like_http() {
+    let server = Server::start();
+    let ddl = "CREATE TABLE seen (id INTEGER NOT NULL, line VARCHAR(200));
+        PARTITION TABLE seen ON COLUMN id;
+        CREATE PROCEDURE note(k int, list int[], doc jsonb) PARTITION ON TABLE seen COLUMN id LANGUAGE plpgsql
+        AS $$ BEGIN INSERT INTO seen VALUES (k, concat_ws(',', list[2], doc ->> 'a')); END $$";
+    sql(&server, ddl);
+    sql(&server, "CREATE TOPIC notes EXECUTE PROCEDURE note PROPERTIES (topic.format='json')");
+
+    let arguments = json!({ "k": 1, "list": [2, 3], "doc": { "a": "b" } });
+    post(&server, "procedures/note", &json!({ "parameters": arguments }));
+    let records = batch(&[arguments.to_string()], Compression::None, None);
+    KafkaClient::connect(&server).produce("notes", 0, records.into());
+
+    let mut client = PostgresClient::connect(server.postgres);
+    assert_eq!(client.query("SELECT line, count(*) FROM seen GROUP BY line"), "T; D 3,b|2; C SELECT 1; Z I");
+}
+
+#[test]
 fn http_results_have_the_types_of_the_branch_taken() {
     let server = Server::start();
     let ddl = "CREATE PROCEDURE shape(n int, INOUT list text[] = NULL, INOUT doc jsonb = NULL)

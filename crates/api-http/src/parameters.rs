@@ -3,12 +3,9 @@
 //! Values are converted to their declared types before execution, so errors can name the invalid parameter.
 
 use crate::error::ApiError;
-use serde::{
-    Deserialize, Deserializer,
-    de::{MapAccess, Visitor},
-};
+use serde::Deserialize;
 use serde_json::value::RawValue;
-use std::fmt;
+use std::borrow::Cow;
 use tollgate_procedures::{Procedure, json, parameter::Parameter};
 use tollgate_rules::{Policy, formats::tokens};
 use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, value::Value};
@@ -28,7 +25,7 @@ pub(crate) struct ProcedureCall<'a> {
 #[derive(Debug)]
 pub(crate) enum RawParameters<'a> {
     Positional(Vec<&'a RawValue>),
-    Named(Vec<(String, &'a RawValue)>),
+    Named(Vec<(Cow<'a, str>, &'a RawValue)>),
 }
 
 impl<'a> RawParameters<'a> {
@@ -51,7 +48,7 @@ impl<'a> RawParameters<'a> {
         match text.trim_start().as_bytes().first() {
             Some(b'[') => serde_json::from_str(text).map(RawParameters::Positional).map_err(malformed),
             Some(b'{') => {
-                let Members(members) = serde_json::from_str(text).map_err(malformed)?;
+                let json::Members(members) = serde_json::from_str(text).map_err(malformed)?;
                 Ok(RawParameters::Named(members))
             }
             _ => Err(ApiError::malformed("\"parameters\" must be an array or an object")),
@@ -143,7 +140,7 @@ fn in_order<'a>(
 
 fn by_name<'a>(
     procedure: &Procedure,
-    supplied: &[(String, &'a RawValue)],
+    supplied: &[(Cow<'a, str>, &'a RawValue)],
 ) -> Result<Vec<Option<&'a RawValue>>, ApiError> {
     let mut values: Vec<Option<&'a RawValue>> = vec![None; procedure.parameters.len()];
     for (name, raw) in supplied {
@@ -175,39 +172,20 @@ pub fn is_optional(procedure: &Procedure, parameter: &Parameter) -> bool {
     parameter.omittable || parameter.nullable && procedure.signature.is_none()
 }
 
-/// The members of a JSON object in source order, including duplicates.
-struct Members<'a>(Vec<(String, &'a RawValue)>);
-
-impl<'de> Deserialize<'de> for Members<'de> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Members<'de>, D::Error> {
-        struct Reader;
-        impl<'de> Visitor<'de> for Reader {
-            type Value = Members<'de>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object of named parameters")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Members<'de>, A::Error> {
-                let mut members = Vec::new();
-                while let Some(member) = map.next_entry()? {
-                    members.push(member);
-                }
-                Ok(Members(members))
-            }
-        }
-        deserializer.deserialize_map(Reader)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use tollgate_formats::{Decoder, Options};
     use tollgate_procedures::{Abort, Tx, parameter::Timestamp};
     use tollgate_registry::Registry;
+    use tollgate_rules::{
+        formats::json_event,
+        model::{Input, UnknownFields},
+    };
     use tollgate_schema::{
         codec::{ParamReader, RawParam},
+        types::{Type, VARCHAR_DEFAULT},
         value::Decimal,
     };
 
@@ -264,6 +242,76 @@ mod tests {
         assert_eq!(with_boolean[1], Value::TinyInt(1));
     }
 
+    /// Reads a JSON value as a procedure argument, as a field of a policy's event and from a topic record.
+    fn read_everywhere(json: &str, column_type: Type) -> [Option<Value>; 3] {
+        let object = format!(r#"{{"field": {json}}}"#);
+        let mut procedure = procedure();
+        procedure.parameters =
+            vec![Parameter { name: "field".to_string(), column_type, nullable: true, omittable: false }];
+        let first_value = |set: &[u8]| ParamReader::new(set).unwrap().next().unwrap().unwrap().to_value();
+
+        let mut set = Vec::new();
+        let result = RawParameters::from_json(&object).unwrap().write(&procedure, None, &mut set);
+        let from_call = result.ok().and_then(|()| first_value(&set));
+
+        set.clear();
+        let inputs = [Input::parse("field").unwrap()];
+        let result = json_event::read(
+            object.as_bytes(),
+            &inputs,
+            &procedure.parameters,
+            UnknownFields::Reject,
+            &mut set,
+        );
+        let from_event = result.ok().and_then(|_| first_value(&set));
+
+        set.clear();
+        let options = Options::parse(&[("topic.format".to_string(), "json".to_string())]).unwrap();
+        let decoder = Decoder::for_procedure(&procedure, &options).unwrap();
+        let result = decoder.decode(None, Some(object.as_bytes()), &mut set);
+        let from_topic = result.ok().and_then(|()| first_value(&set));
+
+        [from_call, from_event, from_topic]
+    }
+
+    #[test]
+    fn calls_events_and_topics_read_the_same_values() {
+        let decimal = |text: &str| Some(Value::Decimal(text.parse().unwrap()));
+        for (json, column_type, expected) in [
+            ("null", Type::Integer, Some(Value::Null)),
+            (r#""\\N""#, Type::Integer, Some(Value::Null)),
+            ("2e3", Type::Integer, Some(Value::Integer(2000))),
+            (r#""7""#, Type::SmallInt, Some(Value::SmallInt(7))),
+            ("-128", Type::TinyInt, None),
+            ("9007199254740993.0", Type::BigInt, Some(Value::BigInt(9_007_199_254_740_993))),
+            ("1.00000000000000000001", Type::BigInt, None),
+            ("[1]", Type::BigInt, None),
+            ("true", Type::Boolean, Some(Value::from(true))),
+            ("2", Type::Boolean, None),
+            ("1.14", Type::Float, Some(Value::Float(1.14))),
+            ("1e999", Type::Float, None),
+            ("125e-2", Type::Decimal, decimal("1.25")),
+            ("123456789012.1234567890125", Type::Decimal, decimal("123456789012.123456789013")),
+            ("1e26", Type::Decimal, None),
+            (r#""\u00e9\n""#, VARCHAR_DEFAULT, Some(Value::from("é\n"))),
+            ("{}", VARCHAR_DEFAULT, None),
+            (r#""c0FF""#, Type::Varbinary { max: 2 }, Some(Value::Varbinary(vec![0xC0, 0xFF]))),
+            ("12", Type::Varbinary { max: 2 }, None),
+            ("1.5e6", Type::Timestamp, Some(Value::Timestamp(1_500_000))),
+            (r#""1970-01-01T01:00:01+01:00""#, Type::Timestamp, Some(Value::Timestamp(1_000_000))),
+        ] {
+            let found = read_everywhere(json, column_type);
+            assert!(found.iter().all(|value| *value == expected), "{json} as {column_type}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn only_topics_coerce_mismatched_types() {
+        assert_eq!(read_everywhere("1.50", VARCHAR_DEFAULT), [None, None, Some(Value::from("1.50"))]);
+        assert_eq!(read_everywhere("true", Type::BigInt), [None, None, Some(Value::BigInt(1))]);
+        assert_eq!(read_everywhere(r#""15""#, Type::Timestamp), [None, None, Some(Value::Timestamp(15))]);
+    }
+
     #[test]
     fn errors_name_the_invalid_parameter() {
         let check = |json: &str, status: u16, parameter: &str, message: &str| {
@@ -294,7 +342,7 @@ mod tests {
             r#"{"parameters": [1.5, 1, 0, 0, "", null, null]}"#,
             422,
             "id",
-            "cannot convert '1.500000000000' to BIGINT",
+            "cannot convert '1.5' to BIGINT",
         );
         check(r#"{"parameters": [null, 1, 0, 0, "", null, null]}"#, 422, "id", "must not be null");
         check(

@@ -7,7 +7,7 @@ use serde::{
     Serialize, Serializer,
     ser::{Error, SerializeMap, SerializeSeq},
 };
-use tollgate_casework::explanation::json_of;
+use tollgate_procedures::json::{JsonValue, Style};
 use tollgate_schema::{
     codec::{
         CodecError, RawParam, RowReader, TableReader, code,
@@ -129,7 +129,7 @@ impl Serialize for RowArrays<'_> {
             fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
                 let mut list = serializer.serialize_seq(None)?;
                 for (position, cell) in self.0.enumerate() {
-                    list.serialize_element(&Cell::of::<S>(cell, self.1.get(position))?)?;
+                    list.serialize_element(&json_cell::<S>(cell, self.1.get(position))?)?;
                 }
                 list.end()
             }
@@ -175,12 +175,11 @@ impl Serialize for Named<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.names.len()))?;
         for (position, (name, cell)) in self.names.iter().zip(self.cells).enumerate() {
-            let cell = Cell::of::<S>(cell, self.types.get(position))?;
+            let cell = json_cell::<S>(cell, self.types.get(position))?;
             match self.mask.and_then(|mask| mask.named(name, &cell.value.to_value()?)) {
-                Some(substitute) if cell.is_boolean => {
-                    map.serialize_entry(name, &substitute.as_boolean(Type::Boolean))?
+                Some(substitute) => {
+                    map.serialize_entry(name, &JsonValue::new(&substitute, cell.is_boolean, Style::Policy))?
                 }
-                Some(substitute) => map.serialize_entry(name, &json_of(&substitute))?,
                 None => map.serialize_entry(name, &cell)?,
             }
         }
@@ -188,46 +187,12 @@ impl Serialize for Named<'_> {
     }
 }
 
-struct Cell<'a> {
-    value: RawParam<'a>,
-    is_boolean: bool,
-}
-
-impl<'a> Cell<'a> {
-    fn of<S: Serializer>(
-        cell: Result<RawParam<'a>, CodecError>,
-        declared: Option<&Type>,
-    ) -> Result<Cell<'a>, S::Error> {
-        Ok(Cell { value: cell.map_err(S::Error::custom)?, is_boolean: declared == Some(&Type::Boolean) })
-    }
-}
-
-impl Serialize for Cell<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.value {
-            RawParam::Null | RawParam::Omitted => serializer.serialize_unit(),
-            RawParam::TinyInt(v) if self.is_boolean => serializer.serialize_bool(v != 0),
-            RawParam::TinyInt(v) => serializer.serialize_i8(v),
-            RawParam::SmallInt(v) => serializer.serialize_i16(v),
-            RawParam::Integer(v) => serializer.serialize_i32(v),
-            RawParam::BigInt(v) | RawParam::Timestamp(v) => serializer.serialize_i64(v),
-            RawParam::Float(v) => serializer.serialize_f64(v),
-            RawParam::Decimal(v) => serializer.collect_str(&v),
-            RawParam::Varchar(v) => serializer.serialize_str(v),
-            RawParam::Varbinary(v) => serializer.collect_str(&Hex(v)),
-            RawParam::Table(_) | RawParam::Array(_) => {
-                Err(S::Error::custom("a table cell must be a scalar value"))
-            }
-        }
-    }
-}
-
-struct Hex<'a>(&'a [u8]);
-
-impl std::fmt::Display for Hex<'_> {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.iter().try_for_each(|byte| write!(f, "{byte:02X}"))
-    }
+fn json_cell<'a, S: Serializer>(
+    cell: Result<RawParam<'a>, CodecError>,
+    declared: Option<&Type>,
+) -> Result<JsonValue<'a>, S::Error> {
+    let value = cell.map_err(S::Error::custom)?;
+    Ok(JsonValue { value, is_boolean: declared == Some(&Type::Boolean), style: Style::Procedure })
 }
 
 #[cfg(test)]

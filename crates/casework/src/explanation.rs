@@ -13,15 +13,18 @@ use crate::{
         RuleExplanation, ShadowDecision,
     },
 };
-use serde_json::{Map, Value as Json, value::RawValue};
+use serde_json::{Map, Value as Json};
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 use tollgate_cel::{Observations, Part, Truth, budget};
-use tollgate_procedures::transaction::Outcome;
+use tollgate_procedures::{
+    json::{JsonValue, Style},
+    transaction::Outcome,
+};
 use tollgate_rules::{
-    formats::json_response::{self, write_value},
+    formats::json_response,
     model::{
         ColumnSource, DecisionId, Evaluation, Level, NO_SCORE, ObservedEvent, OutputField, Policy, Rule,
         Texts, hex, iso, outcome_name,
@@ -599,16 +602,16 @@ pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<Decisi
 
 /// Converts a value to JSON in the same format as policy responses.
 pub fn json_of(value: &Value) -> Json {
-    let mut text = Vec::new();
-    write_value(value, &mut text);
-    let raw: Box<RawValue> = serde_json::from_slice(&text).expect("write_value produces valid JSON");
+    let exact = JsonValue::new(value, false, Style::Policy);
+    let json = serde_json::json!(exact);
+    if !matches!(value, Value::Decimal(_)) {
+        return json;
+    }
+
     // Return a DECIMAL as a string if an f64 would lose digits.
-    let is_lossless = |parsed: &Json| {
-        let shown = parsed.to_string();
-        !parsed.is_f64() || matches!(value, Value::Float(_)) || shown == raw.get()
-    };
-    let parsed = serde_json::from_str(raw.get()).ok().filter(is_lossless);
-    parsed.unwrap_or_else(|| Json::String(raw.get().to_string()))
+    let digits = serde_json::to_string(&exact).expect("a decimal is a valid JSON number");
+    let rounded = json.to_string();
+    if rounded == digits { json } else { Json::String(digits) }
 }
 
 fn typed_json(value: &Value, column_type: Type) -> Json {

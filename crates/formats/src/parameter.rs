@@ -166,19 +166,28 @@ impl ParameterTarget {
 
     /// Converts any value to the parameter's type and appends it.
     pub(crate) fn converted(self, value: &Value, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-        // Parameters have no declared length, so only the global size limit applies.
-        let target_type = match self.parameter_type {
+        let value = convert(value, self.unbounded_type()).map_err(|error| error.to_string())?;
+        self.value(&value, writer)
+    }
+
+    /// Appends a value that needs no conversion.
+    pub(crate) fn value(self, value: &Value, writer: &mut ParamWriter<'_>) -> Result<(), String> {
+        match value {
+            Value::Null => self.null(writer),
+            Value::Varchar(text) => self.varchar(text, writer),
+            _ => {
+                writer.put_value(value);
+                Ok(())
+            }
+        }
+    }
+
+    /// Returns the parameter's type with the global size limit in place of a declared length.
+    pub(crate) fn unbounded_type(self) -> Type {
+        match self.parameter_type {
             Type::Varchar { .. } => Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true },
             Type::Varbinary { .. } => Type::Varbinary { max: VALUE_BYTES_MAX },
             other => other,
-        };
-        match convert(value, target_type) {
-            Ok(Value::Null) => self.null(writer),
-            Ok(value) => {
-                writer.put_value(&value);
-                Ok(())
-            }
-            Err(error) => Err(error.to_string()),
         }
     }
 }
@@ -200,7 +209,7 @@ fn trimmed(text: &str) -> &str {
 
 /// Parses an integer of up to 18 digits, which cannot overflow. On `None`, fall back to the full parser.
 #[inline]
-pub(crate) fn quick_integer(bytes: &[u8]) -> Option<i64> {
+fn quick_integer(bytes: &[u8]) -> Option<i64> {
     const DIGITS_MAX: usize = 18;
     let (negative, digits) = match bytes {
         [b'-', digits @ ..] => (true, digits),

@@ -60,7 +60,10 @@ pub fn json_argument(text: &str, to: SqlType) -> Result<Value, String> {
             }
             Ok(value)
         }
-        (SqlType::Decimal | SqlType::Json | SqlType::Jsonb, _) => Ok(text.into()),
+        (SqlType::Decimal | SqlType::Json | SqlType::Jsonb, _) => {
+            check_string(text, to)?;
+            Ok(text.into())
+        }
         (SqlType::Array(element), Some(b'[')) => {
             tollgate_sql::functions::check_length(text.len()).map_err(|error| error.message)?;
             let items: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| error.to_string())?;

@@ -57,6 +57,11 @@ impl Decimal {
 
     /// Converts the value to `f64`, which may lose precision.
     pub fn to_f64(self) -> f64 {
+        // Both operands are exact, so the quotient is correctly rounded.
+        if self.0.unsigned_abs() < 1 << f64::MANTISSA_DIGITS {
+            return self.0 as i64 as f64 / DECIMAL_ONE as f64;
+        }
+
         // Converting the integer and fractional parts separately loses less precision.
         (self.0 / DECIMAL_ONE) as f64 + (self.0 % DECIMAL_ONE) as f64 / DECIMAL_ONE as f64
     }
@@ -129,6 +134,13 @@ impl FromStr for Decimal {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[test]
+    fn amounts_convert_to_the_nearest_float() {
+        for text in ["1.14", "-1.36", "19.99", "0.000000000001", "123456.78"] {
+            assert_eq!(Ok(text.parse::<Decimal>().unwrap().to_f64()), text.parse(), "{text}");
+        }
+    }
 
     #[test]
     fn parses_and_formats() {

@@ -6,7 +6,7 @@ use jiff::{
     fmt::temporal::{DateTimeParser, Pieces},
     tz::TimeZoneDatabase,
 };
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 pub const MICROS_PER_SECOND: i64 = 1_000_000;
 pub const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
@@ -111,6 +111,15 @@ impl fmt::Display for Display {
         write!(f, "{year:04}")?;
         f.write_str(str::from_utf8(&text).expect("digits are ASCII"))
     }
+}
+
+/// Formats a timestamp as `2026-03-02T10:00:00.000000Z`.
+pub fn iso(micros: i64) -> String {
+    let mut text = String::with_capacity(32);
+    write!(text, "{}Z", Display(micros)).expect("writing to a String cannot fail");
+    let space = text.len() - " 10:00:00.000000Z".len();
+    text.replace_range(space..=space, "T");
+    text
 }
 
 /// Parses like [`parse_iso8601`], but accepts only VoltDB's format, `YYYY-MM-DD[ hh:mm:ss[.ffffff]]`, with an

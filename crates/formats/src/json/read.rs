@@ -7,17 +7,17 @@ use crate::{
     decoder::Field,
     error::DecodeError,
     framed::split_header,
-    parameter::{NESTED_ARRAY, NESTED_OBJECT, ParameterTarget, excerpt, quick_integer, utf8},
+    parameter::{NESTED_ARRAY, NESTED_OBJECT, ParameterTarget, excerpt, utf8},
     selection::{Position, Selected, Selection},
 };
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
-use std::{borrow::Cow, fmt, sync::Arc};
-use tollgate_schema::{
-    codec::ParamWriter,
-    types::Type,
-    value::{Decimal, Value, number},
+use std::{fmt, sync::Arc};
+use tollgate_procedures::{
+    json::{self, Text},
+    plpgsql::json_argument,
 };
+use tollgate_schema::{codec::ParamWriter, types::Type};
 
 /// A JSON message decoder.
 #[derive(Clone, Debug)]
@@ -139,7 +139,7 @@ impl<'a> Visitor<'a> for Members<'_, 'a> {
     }
 
     fn visit_map<A: MapAccess<'a>>(self, mut map: A) -> Result<(), A::Error> {
-        while let Some((Name(name), value)) = map.next_entry::<_, &RawValue>()? {
+        while let Some((Text(name), value)) = map.next_entry::<_, &RawValue>()? {
             self.record.member(self.parent, &name, value.get())?;
         }
         Ok(())
@@ -159,93 +159,40 @@ impl<'a> Visitor<'a> for Members<'_, 'a> {
     }
 }
 
-/// A member's name, copied only if it has escapes.
-struct Name<'a>(Cow<'a, str>);
-
-impl<'a> serde::Deserialize<'a> for Name<'a> {
-    fn deserialize<D: Deserializer<'a>>(deserializer: D) -> Result<Name<'a>, D::Error> {
-        deserializer.deserialize_str(NameVisitor).map(Name)
-    }
-}
-
-struct NameVisitor;
-
-impl<'a> Visitor<'a> for NameVisitor {
-    type Value = Cow<'a, str>;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a name")
-    }
-
-    fn visit_borrowed_str<E: Error>(self, name: &'a str) -> Result<Cow<'a, str>, E> {
-        Ok(Cow::Borrowed(name))
-    }
-
-    fn visit_str<E: Error>(self, name: &str) -> Result<Cow<'a, str>, E> {
-        Ok(Cow::Owned(name.to_owned()))
-    }
-}
-
 /// Converts a well-formed JSON value and appends it as a parameter.
 fn put(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-    match raw.as_bytes().first() {
-        Some(b'"') => put_text(raw, target, writer),
-        Some(b'n') => target.null(writer),
-        Some(b't' | b'f') if target.parameter_type.physical().is_integer() => {
-            target.integer(i64::from(raw == "true"), writer)
+    let declared = target.unbounded_type();
+    let first = raw.as_bytes()[0];
+
+    // Topics accept these values in every format, so they are more lenient than the HTTP API.
+    match (first, declared) {
+        (b'"', Type::Varchar { .. } | Type::Timestamp) => {
+            let Text(text) = serde_json::from_str(raw).map_err(|error| error.to_string())?;
+            return target.string(&text, writer);
         }
-        Some(b't' | b'f') => Err(format!("cannot convert {raw} to {}", target.parameter_type)),
-        Some(b'{') => Err(NESTED_OBJECT.to_owned()),
-        Some(b'[') => Err(NESTED_ARRAY.to_owned()),
-        _ => put_number(raw, target, writer),
+        (b'-' | b'0'..=b'9', Type::Varchar { .. }) => return target.varchar(raw, writer),
+        (b't' | b'f', _) if declared.is_integer() => return target.integer(i64::from(first == b't'), writer),
+        _ => {}
     }
-}
 
-fn put_text(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-    let inner = &raw[1..raw.len() - 1];
-    let text: Cow<'_, str> = if inner.contains('\\') {
-        serde_json::from_str(raw).map_err(|error| error.to_string())?
-    } else {
-        inner.into()
+    let converted = match target.sql_type {
+        Some(sql_type) => json_argument(raw, sql_type),
+        None => json::value_of(raw, declared),
     };
-    target.string(&text, writer)
-}
-
-fn put_number(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Result<(), String> {
-    let malformed = || format!("cannot convert {} to {}", excerpt(raw.as_bytes()), target.parameter_type);
-    match target.parameter_type {
-        Type::Varchar { .. } => target.varchar(raw, writer),
-        Type::Varbinary { .. } => Err(format!("cannot convert a number to {}", target.parameter_type)),
-        Type::Float => {
-            let number = raw.parse::<f64>().ok().filter(|number| number.is_finite()).ok_or_else(malformed)?;
-            target.converted(&Value::Float(number), writer)
-        }
-        Type::Decimal if target.sql_type.is_some() => target.string(raw, writer),
-        Type::Decimal => {
-            let decimal: Decimal = number::expand_exponent(raw)
-                .ok_or_else(malformed)?
-                .parse()
-                .map_err(|_| format!("{} is out of range for DECIMAL", excerpt(raw.as_bytes())))?;
-            target.converted(&Value::Decimal(decimal), writer)
-        }
-        _ => {
-            let quick = quick_integer(raw.as_bytes()).or_else(|| number::parse_integer(raw));
-            let Some(number) = quick else { return Err(malformed()) };
-            if target.parameter_type == Type::Timestamp {
-                return target.timestamp(number, writer);
-            }
-            target.integer(number, writer)
-        }
+    match (converted, first, target.sql_type) {
+        (Err(_), b'{', _) => Err(NESTED_OBJECT.to_owned()),
+        (Err(_), b'[', None) => Err(NESTED_ARRAY.to_owned()),
+        (converted, ..) => target.value(&converted?, writer),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Type, Value};
     use crate::{
         Decoder,
         tests::{decoded, options, parameter},
     };
+    use tollgate_schema::{types::Type, value::Value};
 
     #[test]
     fn shadowed_object_still_supplies_its_fields() {

@@ -55,26 +55,6 @@ fn put_cell(cell: Cell<'_>, out: &mut Vec<u8>) {
 
 /// Appends a quoted and escaped JSON string.
 fn put_text(text: &[u8], out: &mut Vec<u8>) {
-    const HEX_DIGITS: &[u8; 16] = b"0123456789abcdef";
-    out.push(b'"');
-    let mut copied = 0;
-    for (at, &byte) in text.iter().enumerate() {
-        if byte >= b' ' && byte != b'"' && byte != b'\\' {
-            continue;
-        }
-        out.extend_from_slice(&text[copied..at]);
-        copied = at + 1;
-        match byte {
-            b'"' | b'\\' => out.extend_from_slice(&[b'\\', byte]),
-            b'\n' => out.extend_from_slice(b"\\n"),
-            b'\r' => out.extend_from_slice(b"\\r"),
-            b'\t' => out.extend_from_slice(b"\\t"),
-            _ => {
-                let (high, low) = (HEX_DIGITS[usize::from(byte >> 4)], HEX_DIGITS[usize::from(byte & 15)]);
-                out.extend_from_slice(&[b'\\', b'u', b'0', b'0', high, low]);
-            }
-        }
-    }
-    out.extend_from_slice(&text[copied..]);
-    out.push(b'"');
+    let text = str::from_utf8(text).expect("a VARCHAR value is valid UTF-8");
+    serde_json::to_writer(out, text).expect("writing to a Vec cannot fail");
 }

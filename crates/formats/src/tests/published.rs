@@ -181,7 +181,7 @@ fn invalid_json_reports_errors() {
     );
     check(
         r#"{"card_id":1.5,"amount":2,"station_id":3}"#,
-        "parameter card_id (position 0): cannot convert 1.5 to INTEGER",
+        "parameter card_id (position 0): cannot convert '1.5' to INTEGER",
     );
     check(
         r#"{"card_id":1,"amount":1e10,"station_id":3}"#,

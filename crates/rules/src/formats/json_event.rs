@@ -3,13 +3,12 @@
 
 use super::unknown_fields;
 use crate::model::{Conversion, Input, UnknownFields};
-use serde::{
-    Deserialize, Deserializer,
-    de::{MapAccess, Visitor},
-};
 use serde_json::value::RawValue;
-use std::{borrow::Cow, cell::Cell, fmt};
-use tollgate_procedures::{json, parameter::Parameter};
+use std::{borrow::Cow, cell::Cell};
+use tollgate_procedures::{
+    json::{self, Members},
+    parameter::Parameter,
+};
 use tollgate_schema::{
     codec::ParamWriter,
     value::{Value, number},
@@ -41,7 +40,7 @@ pub fn read(
     let malformed = |error: serde_json::Error| MessageError::Malformed(error.to_string());
     // Validating UTF-8 once is faster than per string. `from_slice` is used only for its error position.
     let root = str::from_utf8(message).map_or_else(|_| serde_json::from_slice(message), serde_json::from_str);
-    let mut objects = Objects { root: root.map_err(malformed)?, inner: Vec::new() };
+    let mut objects = Objects { root: Object::new(root.map_err(malformed)?), inner: Vec::new() };
     let members = inputs.iter().map(|input| objects.find(&input.path).map(|found| found.map(RawValue::get)));
     let converted = convert(members, inputs, parameters, out);
     let mut warning = None;
@@ -164,9 +163,9 @@ impl<'a, 'p> Objects<'a, 'p> {
             known
         } else {
             let Some(raw) = self.find(outer)?.filter(|raw| raw.get() != "null") else { return Ok(None) };
-            let object =
+            let members =
                 serde_json::from_str(raw.get()).map_err(|_| member_error(outer, "is not an object"))?;
-            &self.inner.push_mut((outer, object)).1
+            &self.inner.push_mut((outer, Object::new(members))).1
         };
         let mut found = object.members.iter().enumerate().filter(|(_, (known, _))| known == name);
         match (found.next(), found.next()) {
@@ -183,7 +182,6 @@ impl<'a, 'p> Objects<'a, 'p> {
     }
 }
 
-#[derive(Default)]
 struct Object<'a> {
     members: Vec<(Cow<'a, str>, &'a RawValue)>,
     /// A bit for each member that has been read, by its index modulo 64.
@@ -192,31 +190,11 @@ struct Object<'a> {
     lacks_member: Cell<bool>,
 }
 
-impl<'de: 'a, 'a> Deserialize<'de> for Object<'a> {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Object<'a>, D::Error> {
-        struct Members;
-        impl<'de> Visitor<'de> for Members {
-            type Value = Vec<(Cow<'de, str>, &'de RawValue)>;
-
-            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("an object")
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-                let mut members = Vec::with_capacity(16);
-                while let Some((Name(name), value)) = map.next_entry()? {
-                    members.push((name, value));
-                }
-                Ok(members)
-            }
-        }
-        deserializer.deserialize_map(Members).map(|members| Object { members, ..Object::default() })
+impl<'a> Object<'a> {
+    fn new(Members(members): Members<'a>) -> Object<'a> {
+        Object { members, used: Cell::new(0), lacks_member: Cell::new(false) }
     }
 }
-
-/// A member's name, copied only if it has escapes.
-#[derive(Deserialize)]
-struct Name<'a>(#[serde(borrow)] Cow<'a, str>);
 
 #[cfg(test)]
 mod tests {

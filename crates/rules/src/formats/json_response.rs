@@ -1,8 +1,9 @@
 //! Encodes the JSON response to an event, with the members and order that its policy specifies.
 
-use crate::model::{EventTable, OutputField, Policy, RuleLogic, iso};
-use serde_json::{Map, Value as Json};
+use crate::model::{EventTable, OutputField, Policy, RuleLogic};
+use serde_json::{Map, Value as Json, json};
 use tollgate_cel::{Kind, Observations};
+use tollgate_procedures::json::{JsonValue, Style};
 use tollgate_schema::{codec::ParamReader, types::Type, value::Value};
 
 /// Appends the response to `out`. `values` is the result row of the policy's procedure, and `reply_ms` is the
@@ -58,31 +59,13 @@ fn write_members<'a>(
             Value::Varchar(list) if field.is_list() && list.starts_with('[') => {
                 out.extend_from_slice(list.as_bytes())
             }
-            Value::Timestamp(micros) => write(&iso(*micros), out),
-            Value::TinyInt(number) if is_boolean(field) => write(&(*number != 0), out),
-            value => write_value(value, out),
+            value => {
+                let is_boolean = matches!(value, Value::TinyInt(_)) && is_boolean(field);
+                write(&JsonValue::new(value, is_boolean, Style::Policy), out);
+            }
         }
     }
     out.push(b'}');
-}
-
-/// Appends a value as JSON. A TIMESTAMP becomes an ISO 8601 string.
-pub fn write_value(value: &Value, out: &mut Vec<u8>) {
-    match value {
-        Value::Null => out.extend_from_slice(b"null"),
-        Value::Varchar(text) => write(text, out),
-        Value::Timestamp(micros) => write(&iso(*micros), out),
-        Value::Float(number) => write(number, out),
-        Value::Varbinary(_) => write(&value.to_string(), out),
-        // Keep full precision, but drop trailing zeros.
-        Value::Decimal(_) => {
-            let text = value.to_string();
-            let text =
-                if text.contains('.') { text.trim_end_matches('0').trim_end_matches('.') } else { &text };
-            out.extend_from_slice(text.as_bytes());
-        }
-        integer => write(&integer.as_integer(), out),
-    }
 }
 
 fn write(value: &impl serde::Serialize, out: &mut Vec<u8>) {
@@ -96,9 +79,9 @@ pub fn event_json(event_table: &EventTable, parameters: &[u8]) -> Vec<u8> {
     let mut out = vec![b'{'];
     for (name, value) in event_table.names.iter().zip(values) {
         out.extend((out.len() > 1).then_some(b','));
-        write_value(&Value::from(name.as_str()), &mut out);
+        write(name, &mut out);
         out.push(b':');
-        write_value(&value, &mut out);
+        write(&JsonValue::new(&value, false, Style::Policy), &mut out);
     }
     out.push(b'}');
     out
@@ -112,13 +95,8 @@ pub fn features(
     observations: &Observations,
 ) -> Map<String, Json> {
     let json = |kind, value| match value {
-        Value::Null => Json::Null,
-        Value::Float(number) => number.into(),
-        Value::Decimal(number) => number.to_f64().into(),
-        Value::Timestamp(micros) => iso(micros).into(),
-        Value::Varchar(_) | Value::Varbinary(_) => value.to_string().into(),
-        _ if kind == Kind::Bool => (value == Value::from(true)).into(),
-        _ => value.as_integer().into(),
+        Value::Decimal(number) => json!(number.to_f64()),
+        _ => json!(JsonValue::new(&value, kind == Kind::Bool, Style::Policy)),
     };
     let values = logic.features.iter().zip(logic.feature_values(event, at_us, observations));
     values.map(|(feature, value)| (feature.name.clone(), json(feature.kind, value))).collect()

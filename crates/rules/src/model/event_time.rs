@@ -3,7 +3,7 @@
 //! Windows and TTLs are computed from an event's timestamp, so an unchecked timestamp lets a caller move an
 //! event out of every window, or have it expire on arrival.
 
-use super::text::iso;
+use super::iso;
 use serde::Deserialize;
 use std::ops::Range;
 use tollgate_cel::format_duration;

@@ -63,9 +63,10 @@ pub use sources::{
 };
 pub(crate) use sources::{ListsTable, reads_other_partitions};
 pub(crate) use text::{TOKEN_BYTES, TOKEN_PREFIX, with_text_of};
-pub use text::{clip, is_token, iso, text_of, words};
+pub use text::{clip, is_token, text_of, words};
 pub(crate) use texts::TEXTS_BYTES_MAX;
 pub use texts::Texts;
+pub use tollgate_schema::timestamp::iso;
 pub use trigger::{
     Format, HistoryRead, HttpEndpoint, KafkaEndpoint, Routing, Schedule, SchemaFormat, Trigger,
     is_server_path,

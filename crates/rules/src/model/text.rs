@@ -1,7 +1,7 @@
-//! Text representations of keys, timestamps and tokens.
+//! Text representations of keys and tokens.
 
-use std::{borrow::Cow, fmt::Write as _};
-use tollgate_schema::value::{Value, timestamp};
+use std::borrow::Cow;
+use tollgate_schema::value::Value;
 
 /// Formats a key as system tables store it. Returns `None` for NULL.
 pub fn text_of(value: &Value) -> Option<Cow<'_, str>> {
@@ -34,15 +34,6 @@ pub(crate) fn with_text_of<T>(value: &Value, work: impl FnOnce(&str) -> T) -> Op
 #[inline]
 pub fn clip(text: &str) -> &str {
     &text[..text.floor_char_boundary(1024)]
-}
-
-/// Formats a timestamp as `2026-03-02T10:00:00.000000Z`.
-pub fn iso(micros: i64) -> String {
-    let mut text = String::with_capacity(32);
-    write!(text, "{}Z", timestamp::Display(micros)).expect("writing to a String cannot fail");
-    let space = text.len() - " 10:00:00.000000Z".len();
-    text.replace_range(space..=space, "T");
-    text
 }
 
 /// Returns the words of an expression that could be identifiers.
