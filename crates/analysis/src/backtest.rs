@@ -16,9 +16,10 @@ use crate::{
     label_replay::{LabelReplay, LabelSchedule},
     metrics::{Comparison, Sample},
     policies_with_decisions,
+    replay::{Origin, ReplayOutcome, Replayed, Sandbox, StoredOrigin},
     results::{BacktestResult, PolicyBacktest},
     scores::{Observed, RankingOptions, Scores},
-    spill::{Scratch, or_raise},
+    spill::Scratch,
     undecided::undecided_rows,
 };
 use rustc_hash::FxHashMap;
@@ -26,41 +27,28 @@ use std::{
     borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
-    sync::Arc,
 };
-use tollgate_cel::Observations;
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateLedgers, TollgateLedgersRef, TollgateLists},
-    interrupt::Checkpoint,
     transaction::Outcome,
 };
 use tollgate_rules::{
     CompiledCatalog, Policies, Policy, hex,
-    model::{self, DecisionId, Evaluation, Rule, Ruleset},
+    model::{self, Ruleset},
     runtime::{
-        buffers::Buffers,
-        evaluation,
         guards::{self, ByRule},
-        inputs::{StoreInputs, Stores},
         ledgers::{self, EntryState},
-        lists, output_rows,
-        side_effects::{self, set_columns},
+        lists,
         stored_decision::{IdentifiedDecision, StoredDecision},
-        suppression,
-        system_tables::{Partitions, id_of},
+        system_tables::id_of,
     },
 };
 use tollgate_schema::{
-    catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
+    catalog::{TableDef, TableId},
     record::{column_value, default_value},
-    value::Value,
 };
-use tollgate_storage::{
-    Extent, RowPrefetch, Store, WriteError, dynamic, prefetch_bytes,
-    tier::{DiskWriter, FlushOptions, SegmentCache},
-    typed::Access,
-};
+use tollgate_storage::{Extent, RowPrefetch, dynamic, prefetch_bytes, typed::Access};
 
 /// The parameters of a backtest.
 pub struct Backtest<'a> {
@@ -82,24 +70,10 @@ struct PolicyResults<'a> {
     demoted: Vec<&'a str>,
     labels: Labels,
     measurements: Measurements<'a>,
-    buffers: Buffers,
 }
 
 /// A callback for each event in the period. It may add the event to the measurements of its policy.
 type Consumer<'c> = &'c mut dyn FnMut(&Replayed<'_>, &mut Measurements<'_>) -> Result<(), Abort>;
-
-/// A past event and its new evaluation.
-#[derive(Clone, Copy)]
-pub(crate) struct Replayed<'a> {
-    pub(crate) policy: &'a Policy,
-    pub(crate) id: &'a DecisionId,
-    /// The original decision. Its outcome is `None` if the event came from a file without actions.
-    pub(crate) decision: &'a StoredDecision<'a>,
-    /// The event's final label.
-    pub(crate) label: Option<&'a str>,
-    pub(crate) evaluation: &'a Evaluation<'a>,
-    pub(crate) observations: &'a Observations,
-}
 
 /// The metrics of one policy in a backtest, whether on a server or offline.
 pub(crate) struct Measurements<'a> {
@@ -213,9 +187,8 @@ impl Backtest<'_> {
             .iter()
             .flat_map(|known| guards::demoted_in(&policy.logic, known))
             .map(|(rule, _)| &*policy.logic.rules[rule].name);
-        let ((labels, buffers), measurements) =
-            (Default::default(), Measurements::new(policy, &self.ranking, scratch));
-        PolicyResults { policy, demoted: demoted.collect(), labels, measurements, buffers }
+        let measurements = Measurements::new(policy, &self.ranking, scratch);
+        PolicyResults { policy, demoted: demoted.collect(), labels: Labels::default(), measurements }
     }
 
     /// Returns whether replaying each partition separately is possible and worthwhile. Each replay needs a
@@ -401,49 +374,8 @@ impl Replay<'_> {
     }
 }
 
-/// A private store that stands in for the replayed partitions.
-struct Sandbox {
-    store: Store,
-    effects: Vec<u8>,
-    /// The size of the effects since the last flush, which approximates the growth of the store.
-    written_bytes: usize,
-    scratch: Rc<dyn Scratch>,
-    disk: Option<(Box<dyn DiskWriter>, Arc<SegmentCache>)>,
-}
-
+/// The operations that only a replay of stored decisions needs.
 impl Sandbox {
-    fn new(catalog: &Arc<Catalog>, scratch: &Rc<dyn Scratch>) -> Sandbox {
-        let store = Store::new(catalog.clone());
-        Sandbox { store, effects: Vec::new(), written_bytes: 0, scratch: scratch.clone(), disk: None }
-    }
-
-    /// Discards the undo log and the effects, which a backtest does not need.
-    fn commit(&mut self) {
-        self.store.release_to(self.store.mark());
-        self.effects.clear();
-        self.store.drain_effects_into(&mut self.effects);
-        self.written_bytes += self.effects.len();
-        if self.written_bytes > self.scratch.buffer_bytes() {
-            self.flush();
-        }
-    }
-
-    /// Moves the rows of all history tables to temporary storage.
-    fn flush(&mut self) {
-        let Sandbox { store, scratch, disk, .. } = self;
-        let (writer, cache) = disk
-            .get_or_insert_with(|| (scratch.create(), SegmentCache::new(2 * scratch.buffer_bytes() as u64)));
-        let histories = (0..).zip(&store.catalog().tables).filter_map(|(id, table)| {
-            matches!(table.kind, TableKind::Table(TableOrganization::History { .. })).then_some(id)
-        });
-        let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
-        let flush = or_raise(store.freeze().flush(options, &mut **writer));
-        store.install(flush);
-        store.release_to(store.mark());
-        drop(store.take_replaced());
-        self.written_bytes = 0;
-    }
-
     /// Prefetches the data for the next decisions.
     fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) -> Result<(), Abort> {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
@@ -565,86 +497,26 @@ impl Sandbox {
             .into_iter()
             .flatten()
             .find(|policy| policy.id.name == decision.policy);
-        let (policy, now_us, mut hits) =
-            (original_policy.unwrap_or(tally.policy), past_decision.decided_us(), None);
+        let policy = original_policy.unwrap_or(tally.policy);
         decision.adapt_to(&policy.event);
-        // Events in the period can read the computed columns of those before it.
-        if past_decision.is_in_period() || historical.is_empty() && policy.event.has_computed_outputs() {
-            let mark = self.store.mark();
-            self.restore_rows(policy, decision);
-            let (store, event, at_us) = (&self.store, &decision.event, decision.at_us);
-            let mut inputs =
-                StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], now_us), event);
-            inputs.hide_later_labels(labels);
-            let mut is_suppressed =
-                suppression::mute_filter(&policy.event, &policy.sources, store, event, now_us);
-            let (demoted, original) = (&tally.demoted, original_policy.map(|_| &*decision));
-            let is_muted = move |rule: &Rule| match original {
-                Some(original) => original.has_muted(&rule.name),
-                None => demoted.contains(&&*rule.name) || is_suppressed(rule),
-            };
-            let (evaluation, found) =
-                evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut tally.buffers)?;
-            self.store.rollback_to(mark);
-            let (id, observations) = (&decided.id, &tally.buffers.observations);
-            let label = tally.labels.get(id, &event[policy.home()]);
-            let label = label.as_deref();
-            let replayed = Replayed { policy, id, decision, label, evaluation: &evaluation, observations };
-            if past_decision.is_in_period() {
-                consumer(&replayed, &mut tally.measurements)?;
-            }
-            decision.extras.computed = policy.logic.computed_values(event, at_us, observations)?;
-            if past_decision.is_in_period() {
-                (decision.evaluation, decision.observations, hits) =
-                    (evaluation, Cow::default(), Some(found.counted));
-            }
-        }
-        let store = &mut [&mut self.store];
-        let partitions = &mut Partitions::one(store, &policy.sources, now_us, Checkpoint::NEVER);
-        let (table, column_sources) = (policy.event.table, &policy.event.column_sources);
-        let written = if hits.is_none() && decided.decision.extras.import.is_some() {
-            import::insert_row(&policy.event, partitions.store_mut(0), &decided.id, &decided.decision, None)
-        } else {
-            output_rows::insert_row(
-                &mut partitions.at(0),
-                table,
-                column_sources,
-                &decided,
-                &mut tally.buffers.text,
-            )
-        };
-        match written {
-            // The key can be a duplicate if, after the decision, a SQL statement updated this row or deleted
-            // an earlier row with the same key. Keep the existing row.
-            Err(Abort::Write(WriteError::Duplicate { .. })) => {}
-            written => written?,
-        }
-        if let Some(hits) = hits {
-            side_effects::apply(policy, partitions, &decided, &hits)?;
-            tally.buffers.reclaim(&mut decided);
-        }
-        self.commit();
-        Ok(())
-    }
 
-    /// Restores the entity row values that the original decision read.
-    fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
-        for entity in &policy.sources.entities {
-            let key = &decision.event[entity.value];
-            let Some(table) = entity.row.filter(|_| *key != Value::Null) else { continue };
-            let known = entity.row_columns.iter().filter_map(|(column, mark)| {
-                let (_, value) = decision.extras.row_values.iter().find(|(known, _)| known == mark)?;
-                Some(value.as_ref().map(|value| (*column, value)))
-            });
-            // Ignore errors. A deleted row cannot be restored if it has required columns that were not
-            // recorded.
-            let _ = match known.collect::<Option<Vec<_>>>() {
-                Some(values) => set_columns(&mut self.store, table, key, values, decision.decided_us),
-                None => {
-                    dynamic::delete(&mut self.store, table, std::slice::from_ref(key)).map_err(Abort::from)
-                }
-            };
-        }
+        let origin = Origin::Stored(StoredOrigin {
+            now_us: past_decision.decided_us(),
+            is_in_period: past_decision.is_in_period(),
+            is_verification: !historical.is_empty(),
+            demoted: original_policy.is_none().then_some(&tally.demoted),
+            labels,
+        });
+        let evaluation = match self.replay(policy, &mut decided, origin)? {
+            ReplayOutcome::Decided(evaluation) => evaluation,
+            ReplayOutcome::Copied => return Ok(()),
+            ReplayOutcome::Rejected(error) => return Err(error),
+        };
+
+        let label = tally.labels.get(&decided.id, &decided.decision.event[policy.home()]);
+        consumer(&self.replayed(policy, &decided, label.as_deref(), &evaluation), &mut tally.measurements)?;
+        self.reclaim(decided, evaluation);
+        Ok(())
     }
 }
 

@@ -2,7 +2,8 @@
 
 use crate::{
     HistorySnapshot, Progress,
-    backtest::{Backtest, Measurements, Replayed},
+    backtest::{Backtest, Measurements},
+    replay::Replayed,
     results::BacktestResult,
     spill::{Sorted, Sorter, id_key, ordered},
 };

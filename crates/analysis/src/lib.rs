@@ -21,6 +21,7 @@ pub mod mapping;
 mod metrics;
 pub mod offline;
 pub mod ranking;
+mod replay;
 pub mod report;
 pub mod results;
 mod scores;

@@ -2,8 +2,9 @@
 
 use crate::{
     HistorySnapshot, Period, Progress,
-    backtest::{Backtest, Replayed},
+    backtest::Backtest,
     histories_read,
+    replay::Replayed,
     spill::{Sorter, id_key, ordered, signed},
 };
 use tollgate_cel::{Observations, budget};

@@ -8,14 +8,18 @@ use super::log::{Entry, EventLog};
 use rustc_hash::FxHashMap;
 use std::ops::Range;
 use tollgate_cel::RuleInputs;
-use tollgate_rules::{Policy, model::ColumnSource, runtime::inputs::StoreInputs};
+use tollgate_rules::{
+    Policy,
+    model::ColumnSource,
+    runtime::inputs::{StoreInputs, Stores},
+};
 use tollgate_schema::{
     catalog::TableDef,
     record,
     row::{RowBuf, RowRef, Slot},
     value::Value,
 };
-use tollgate_storage::prefetch_line;
+use tollgate_storage::{Store, prefetch_line};
 
 /// The average number of rows per scan above which the running totals of a store are faster.
 const SCAN_ROWS_MAX: usize = 1000;
@@ -82,7 +86,7 @@ impl Rows {
 }
 
 /// The rows of the event table, grouped by the key of one entity.
-pub(super) struct History {
+pub(crate) struct History {
     /// The indexes of the entity and its history.
     source: (usize, usize),
     time_offset: usize,
@@ -151,7 +155,7 @@ impl History {
 
     /// Prefetches the rows that the event at `index` is likely to scan.
     #[inline]
-    pub(super) fn prefetch(&self, index: usize) {
+    fn prefetch(&self, index: usize) {
         let Some(span) = self.spans.get(index) else { return };
         let (end, count) = (span.end as usize, span.len().min(self.scan_rows).min(32));
         let rows = if self.known_us.is_empty() { &self.unlabeled } else { &self.labeled };
@@ -194,12 +198,29 @@ fn group(log: &EventLog<'_>, key: usize) -> Vec<Range<u32>> {
 }
 
 /// The rule inputs of one event. Everything but the histories comes from a store that never changes.
-pub(super) struct PrebuiltInputs<'a> {
-    pub(super) store: StoreInputs<'a>,
-    pub(super) histories: &'a [History],
+pub(crate) struct PrebuiltInputs<'a> {
+    store: StoreInputs<'a>,
+    histories: &'a [History],
     /// The index of the event.
-    pub(super) index: usize,
-    pub(super) at_us: i64,
+    index: usize,
+    at_us: i64,
+}
+
+impl<'a> PrebuiltInputs<'a> {
+    /// Creates the inputs of the event at `index`, and prefetches those of the next event.
+    #[inline]
+    pub(crate) fn new(
+        policy: &'a Policy,
+        store: &'a Store,
+        histories: &'a [History],
+        index: usize,
+        event: &'a [Value],
+        at_us: i64,
+    ) -> PrebuiltInputs<'a> {
+        histories.iter().for_each(|history| history.prefetch(index + 1));
+        let store = StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], at_us), event);
+        PrebuiltInputs { store, histories, index, at_us }
+    }
 }
 
 impl RuleInputs for PrebuiltInputs<'_> {

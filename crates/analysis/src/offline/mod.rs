@@ -4,7 +4,7 @@
 //! In general, each decision is written to a private store (`state`). If no rule could notice those writes,
 //! the histories are built up front instead (`histories`), which is much faster.
 
-mod histories;
+pub(crate) mod histories;
 mod log;
 mod state;
 mod warnings;
@@ -13,8 +13,9 @@ pub use log::{EventLog, Location, Rejection};
 
 use crate::{
     MemoryScratch, Period, Progress, RankingOptions,
-    backtest::{Backtest, Measurements, Replayed},
+    backtest::{Backtest, Measurements},
     import::evaluation_of,
+    replay::{Origin, ReplayOutcome, Replayed},
     results::BacktestResult,
     training::{RowSink, TrainingSet},
 };
@@ -23,7 +24,7 @@ use log::{Entry, NEVER_US};
 use state::State;
 use std::{
     borrow::Cow,
-    mem::{replace, take},
+    mem::take,
     ops::Range,
     sync::{Arc, OnceLock},
 };
@@ -32,15 +33,9 @@ use tollgate_procedures::abort::Abort;
 use tollgate_rules::{
     Policies, Policy,
     model::{iso, text_of},
-    runtime::{
-        buffers::Buffers,
-        evaluation::evaluate,
-        inputs::{StoreInputs, Stores},
-        stored_decision::{DecisionExtras, IdentifiedDecision, StoredDecision},
-    },
+    runtime::stored_decision::{DecisionExtras, IdentifiedDecision, StoredDecision},
 };
 use tollgate_schema::{catalog::Catalog, value::Value};
-use tollgate_storage::Store;
 
 /// The events of a pack, ready for evaluation.
 pub struct OfflineRun<'p> {
@@ -150,15 +145,6 @@ impl<'p> OfflineRun<'p> {
         IdentifiedDecision { id: own_id.unwrap_or((index as u128).to_be_bytes()), decision }
     }
 
-    #[inline]
-    fn inputs<'a>(&'a self, store: &'a Store, index: usize, event: &'a [Value]) -> PrebuiltInputs<'a> {
-        let (entry, histories) = (&self.log.entries[index], self.histories.as_deref().unwrap_or_default());
-        histories.iter().for_each(|history| history.prefetch(index + 1));
-        let stores = Stores::without_transaction(store, &[], entry.at_us);
-        let store = StoreInputs::new(&self.log.policy(entry).sources, stores, event);
-        PrebuiltInputs { store, histories, index, at_us: entry.at_us }
-    }
-
     /// Evaluates the rules, and calls `visit` for each event in the period.
     fn replay(
         &self,
@@ -166,40 +152,44 @@ impl<'p> OfflineRun<'p> {
         rejected: &mut Vec<Rejection>,
         visit: &mut dyn FnMut(&Entry, &Replayed<'_>) -> Result<(), Abort>,
     ) -> Result<(), Abort> {
-        let (mut state, mut buffers, mut values) = (State::new(self)?, Buffers::default(), Vec::new());
-        let (is_prebuilt, mut visited) = (self.histories.is_some(), 0);
-        let first = if is_prebuilt { self.selected.start } else { 0 };
+        let mut state = State::new(self)?;
+        let mut values = Vec::new();
+        let mut visited = 0_u64;
+        let first = if self.histories.is_some() { self.selected.start } else { 0 };
         progress.begin("evaluating", Some((self.selected.end - first) as u64));
+
         for (index, entry) in self.log.entries.iter().enumerate().skip(first) {
             progress.step()?;
             state.advance(entry.at_us)?;
-            let (policy, mut decided) = (self.log.policy(entry), self.decision(index, values));
-            let (logic, event, at_us) = (&policy.logic, &decided.decision.event, entry.at_us);
-            let (evaluation, hits) = match self.inputs(&state.store, index, event) {
-                inputs if is_prebuilt => evaluate(logic, event, at_us, &inputs, |_| false, &mut buffers),
-                inputs => evaluate(logic, event, at_us, &inputs.store, |_| false, &mut buffers),
-            }
-            .map_err(|error| failure(entry, error))?;
-            let observations = &buffers.observations;
-            let original = replace(&mut decided.decision.evaluation, evaluation);
-            let written = logic.computed_values(event, at_us, observations).and_then(|computed| {
-                decided.decision.extras.computed = computed;
-                if is_prebuilt { Ok(()) } else { state.write(index, &decided, &hits.counted) }
-            });
-            let evaluation = &replace(&mut decided.decision.evaluation, original);
-            match written {
-                Err(Abort::Write(error)) => rejected.push((entry.location, error.message(self.catalog))),
-                Err(error) => rejected.push((entry.location, error.to_string())),
-                Ok(()) if index >= self.selected.start => {
-                    let (id, decision) = (&decided.id, &decided.decision);
-                    let label = self.log.labels.get(entry.label);
-                    visit(entry, &Replayed { policy, id, decision, label, evaluation, observations })?;
-                    visited += 1_u64;
+
+            let policy = self.log.policy(entry);
+            let mut decided = self.decision(index, take(&mut values));
+            let origin = match &self.histories {
+                Some(histories) => Origin::Prebuilt { histories, index },
+                None => Origin::File,
+            };
+            match state.sandbox.replay(policy, &mut decided, origin).map_err(|error| failure(entry, error))? {
+                ReplayOutcome::Decided(evaluation) => {
+                    if self.histories.is_none() {
+                        state.schedule(index, &evaluation.action);
+                    }
+                    if index >= self.selected.start {
+                        let label = self.log.labels.get(entry.label);
+                        visit(entry, &state.sandbox.replayed(policy, &decided, label, &evaluation))?;
+                        visited += 1;
+                    }
+
+                    values = take(&mut decided.decision.event);
+                    state.sandbox.reclaim(decided, evaluation);
                 }
-                Ok(()) => {}
+                ReplayOutcome::Rejected(Abort::Write(error)) => {
+                    rejected.push((entry.location, error.message(self.catalog)))
+                }
+                ReplayOutcome::Rejected(error) => rejected.push((entry.location, error.to_string())),
+                ReplayOutcome::Copied => unreachable!("only stored decisions are copied"),
             }
-            values = take(&mut decided.decision.event);
         }
+
         if visited == 0 { Err(Abort::user("all events in the period were rejected")) } else { Ok(()) }
     }
 
@@ -248,10 +238,12 @@ impl<'p> OfflineRun<'p> {
     ) -> Result<(), Abort> {
         let (state, program) = (State::new(self)?, &set.policy.logic.program);
         let (mut event, mut row, mut observations) = (Vec::new(), Vec::new(), Observations::default());
+        let histories = self.histories.as_deref().unwrap_or_default();
         for index in part {
             let entry = &self.log.entries[index];
             self.log.read(entry, &mut event);
-            let inputs = self.inputs(&state.store, index, &event);
+            let inputs =
+                PrebuiltInputs::new(set.policy, &state.sandbox.store, histories, index, &event, entry.at_us);
             let observe = || program.observe_into(&mut observations, &event, entry.at_us, &inputs);
             budget::limit(budget::EVENT_STEPS, observe).map_err(|error| failure(entry, error))?;
             set.fill(&mut row, &event, entry.at_us, &observations, self.label(entry))?;

@@ -4,18 +4,12 @@ use super::{
     OfflineRun,
     log::{Entry, NEVER_US},
 };
-use crate::mapping::is_read;
+use crate::{MemoryScratch, mapping::is_read, replay::Sandbox};
 use std::{cmp::Reverse, collections::BinaryHeap};
-use tollgate_procedures::{abort::Abort, interrupt::Checkpoint, transaction::Outcome};
-use tollgate_rules::{
-    Policy,
-    runtime::{
-        decide, labels, ledgers, lists, output_rows, side_effects, stored_decision::IdentifiedDecision,
-        system_tables::Partitions,
-    },
-};
+use tollgate_procedures::{abort::Abort, transaction::Outcome};
+use tollgate_rules::runtime::{decide, labels, ledgers, lists};
 use tollgate_schema::value::Value;
-use tollgate_storage::{Store, dynamic};
+use tollgate_storage::dynamic;
 
 /// A change that follows an event. At equal timestamps, labels apply first.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -28,69 +22,31 @@ enum Task {
 
 pub(super) struct State<'r> {
     run: &'r OfflineRun<'r>,
-    pub(super) store: Store,
+    pub(super) sandbox: Sandbox,
     /// The pending tasks, each with its due time and the index of its event.
     tasks: BinaryHeap<Reverse<(i64, bool, usize, Task)>>,
     /// For each policy, whether rules read its labels, and the TTL of its rows if rules would notice it.
     visible: Vec<(bool, Option<i64>)>,
-    text: String,
-    effects: Vec<u8>,
 }
 
 impl<'r> State<'r> {
     pub(super) fn new(run: &'r OfflineRun<'r>) -> Result<State<'r>, Abort> {
-        let mut store = Store::new(run.catalog.clone());
+        let mut sandbox = Sandbox::new(run.catalog, &MemoryScratch::unlimited());
         for policy in run.policies.of_pack(&run.log.policies[0].id.pack) {
-            lists::create_missing(&mut store, &policy.sources.lists, 0)?;
+            lists::create_missing(&mut sandbox.store, &policy.sources.lists, 0)?;
         }
         let visible = run.log.policies.iter().map(|policy| {
             let reads_labels = |label| is_read(run.readers(), run.catalog, policy.event.table, label);
             (policy.event.label.is_some_and(reads_labels), run.visible_ttl_us(policy))
         });
-        let (tasks, text, effects) = Default::default();
-        Ok(State { run, store, tasks, visible: visible.collect(), text, effects })
+        Ok(State { run, sandbox, tasks: BinaryHeap::new(), visible: visible.collect() })
     }
 
-    /// Runs `work` as a transaction.
-    fn transaction(
-        &mut self,
-        policy: &Policy,
-        now_us: i64,
-        work: impl FnOnce(&mut Partitions<'_, '_>, &mut String) -> Result<(), Abort>,
-    ) -> Result<(), Abort> {
-        let (mark, store) = (self.store.mark(), &mut [&mut self.store]);
-        let result =
-            work(&mut Partitions::one(store, &policy.sources, now_us, Checkpoint::NEVER), &mut self.text);
-        if result.is_err() {
-            self.store.rollback_to(mark);
-        }
-        self.store.release_to(self.store.mark());
-        self.effects.clear();
-        self.store.drain_effects_into(&mut self.effects);
-        result
-    }
-
-    /// Writes the event at `index` and its side effects, and schedules its tasks.
-    pub(super) fn write(
-        &mut self,
-        index: usize,
-        decided: &IdentifiedDecision<'_>,
-        hits: &[u16],
-    ) -> Result<(), Abort> {
+    /// Schedules the tasks of the event at `index`, whose decision was `action`.
+    pub(super) fn schedule(&mut self, index: usize, action: &str) {
         let log = &self.run.log;
         let entry @ &Entry { at_us, known_us, label, .. } = &log.entries[index];
         let (policy, (reads_labels, ttl_us)) = (log.policy(entry), self.visible[entry.policy as usize]);
-        self.transaction(policy, at_us, |partitions, text| {
-            let event = &policy.event;
-            output_rows::insert_row(
-                &mut partitions.at(0),
-                event.table,
-                &event.column_sources,
-                decided,
-                text,
-            )?;
-            side_effects::apply(policy, partitions, decided, hits).map(drop)
-        })?;
         let mut schedule =
             |due_us, task| self.tasks.push(Reverse((due_us, task != Task::Label, index, task)));
         if known_us != NEVER_US && (reads_labels || policy.event.is_fraud(log.labels.get(label))) {
@@ -98,14 +54,12 @@ impl<'r> State<'r> {
         }
         for (number, follow_up) in policy.follow_ups.iter().enumerate() {
             if follow_up.rules.logic.has_side_effects() {
-                let action = decided.decision.evaluation.action.to_string();
-                schedule(at_us + follow_up.delay_us, Task::FollowUp(number, action));
+                schedule(at_us + follow_up.delay_us, Task::FollowUp(number, action.to_string()));
             }
         }
         if let Some(ttl_us) = ttl_us {
             schedule(at_us.saturating_add(ttl_us), Task::Expiry);
         }
-        Ok(())
     }
 
     /// Runs the tasks that are due at `now_us`.
@@ -117,7 +71,7 @@ impl<'r> State<'r> {
             let entry = &log.entries[index];
             let (policy, label) = (log.policy(entry), log.labels.get(entry.label));
             let (event, is_fraud) = (&policy.event, entry.known_us <= due_us && policy.event.is_fraud(label));
-            self.transaction(policy, due_us, |partitions, _| match task {
+            self.sandbox.transaction(policy, due_us, |partitions, _| match task {
                 Task::Label => {
                     let column = event.label.expect("only a policy with a label column has labels");
                     let written = labels::write_label(

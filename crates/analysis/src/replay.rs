@@ -1,0 +1,305 @@
+//! Replays past events in a private store, whether they come from stored decisions or from a file.
+//!
+//! A source orders its events and applies the changes between them. [`Sandbox::replay`] then evaluates each
+//! event with the production code, and writes its row and side effects.
+
+use crate::{
+    import,
+    offline::histories::{History, PrebuiltInputs},
+    spill::{Scratch, or_raise},
+};
+use std::{mem, rc::Rc, sync::Arc};
+use tollgate_cel::Observations;
+use tollgate_procedures::{abort::Abort, interrupt::Checkpoint};
+use tollgate_rules::{
+    Policy,
+    model::{DecisionId, Evaluation, Rule},
+    runtime::{
+        buffers::Buffers,
+        evaluation::{Hits, evaluate},
+        inputs::{StoreInputs, Stores},
+        label_times::LabelLogs,
+        output_rows,
+        side_effects::{self, set_columns},
+        stored_decision::{IdentifiedDecision, StoredDecision},
+        suppression,
+        system_tables::Partitions,
+    },
+};
+use tollgate_schema::{
+    catalog::{Catalog, TableKind, TableOrganization},
+    value::Value,
+};
+use tollgate_storage::{
+    Store, WriteError, dynamic,
+    tier::{DiskWriter, FlushOptions, SegmentCache},
+};
+
+/// The source of a past event.
+#[derive(Clone, Copy)]
+pub(crate) enum Origin<'a> {
+    Stored(StoredOrigin<'a>),
+    File,
+    /// The event at `index` of a file whose histories are prebuilt, so that nothing needs to be written.
+    Prebuilt {
+        histories: &'a [History],
+        index: usize,
+    },
+}
+
+/// The context of a stored decision.
+#[derive(Clone, Copy)]
+pub(crate) struct StoredOrigin<'a> {
+    /// The transaction time.
+    pub(crate) now_us: i64,
+    pub(crate) is_in_period: bool,
+    pub(crate) is_verification: bool,
+    /// The demoted rules, or `None` to mute the same rules as the original decision.
+    pub(crate) demoted: Option<&'a [&'a str]>,
+    pub(crate) labels: &'a dyn LabelLogs,
+}
+
+pub(crate) enum ReplayOutcome<'p> {
+    Decided(Evaluation<'p>),
+    /// The event is outside the period and was written with its stored decision.
+    Copied,
+    /// The event could not be written, for example because it violates a constraint.
+    Rejected(Abort),
+}
+
+/// A past event and its new evaluation.
+#[derive(Clone, Copy)]
+pub(crate) struct Replayed<'a> {
+    pub(crate) policy: &'a Policy,
+    pub(crate) id: &'a DecisionId,
+    /// The original decision. Its outcome is `None` if the event came from a file without actions.
+    pub(crate) decision: &'a StoredDecision<'a>,
+    /// The event's final label.
+    pub(crate) label: Option<&'a str>,
+    pub(crate) evaluation: &'a Evaluation<'a>,
+    pub(crate) observations: &'a Observations,
+}
+
+/// A private store that stands in for the partitions of a server.
+pub(crate) struct Sandbox {
+    pub(crate) store: Store,
+    buffers: Buffers,
+    effects: Vec<u8>,
+    /// The size of the effects since the last flush, which approximates the growth of the store.
+    written_bytes: usize,
+    scratch: Rc<dyn Scratch>,
+    disk: Option<(Box<dyn DiskWriter>, Arc<SegmentCache>)>,
+}
+
+impl Sandbox {
+    pub(crate) fn new(catalog: &Arc<Catalog>, scratch: &Rc<dyn Scratch>) -> Sandbox {
+        Sandbox {
+            store: Store::new(catalog.clone()),
+            buffers: Buffers::default(),
+            effects: Vec::new(),
+            written_bytes: 0,
+            scratch: scratch.clone(),
+            disk: None,
+        }
+    }
+
+    /// Evaluates and writes an event. `decided` keeps its original evaluation. Fails if the event exceeds the
+    /// evaluation budget.
+    pub(crate) fn replay<'p>(
+        &mut self,
+        policy: &'p Policy,
+        decided: &mut IdentifiedDecision<'p>,
+        origin: Origin<'_>,
+    ) -> Result<ReplayOutcome<'p>, Abort> {
+        if let Origin::Stored(stored) = origin
+            && !stored.is_in_period
+        {
+            // Events in the period can read the computed columns of those before it.
+            if !stored.is_verification && policy.event.has_computed_outputs() {
+                self.evaluate(policy, &decided.decision, origin)?;
+                self.compute_outputs(policy, &mut decided.decision)?;
+            }
+            self.write(policy, decided, origin, None)?;
+            return Ok(ReplayOutcome::Copied);
+        }
+
+        let (mut evaluation, hits) = self.evaluate(policy, &decided.decision, origin)?;
+
+        // The writes must see the new decision, whereas the caller compares it with the original.
+        let observations = mem::take(&mut decided.decision.observations);
+        mem::swap(&mut decided.decision.evaluation, &mut evaluation);
+        let written = self
+            .compute_outputs(policy, &mut decided.decision)
+            .and_then(|()| self.write(policy, decided, origin, Some(&hits.counted)));
+        mem::swap(&mut decided.decision.evaluation, &mut evaluation);
+        decided.decision.observations = observations;
+
+        Ok(written.map_or_else(ReplayOutcome::Rejected, |()| ReplayOutcome::Decided(evaluation)))
+    }
+
+    /// Describes the event that was replayed last.
+    pub(crate) fn replayed<'a>(
+        &'a self,
+        policy: &'a Policy,
+        IdentifiedDecision { id, decision }: &'a IdentifiedDecision<'a>,
+        label: Option<&'a str>,
+        evaluation: &'a Evaluation<'a>,
+    ) -> Replayed<'a> {
+        Replayed { policy, id, decision, label, evaluation, observations: &self.buffers.observations }
+    }
+
+    /// Keeps the allocations of a replayed event for the next one.
+    pub(crate) fn reclaim<'p>(&mut self, mut decided: IdentifiedDecision<'p>, evaluation: Evaluation<'p>) {
+        decided.decision.evaluation = evaluation;
+        self.buffers.reclaim(&mut decided);
+    }
+
+    fn evaluate<'p>(
+        &mut self,
+        policy: &'p Policy,
+        decision: &StoredDecision<'_>,
+        origin: Origin<'_>,
+    ) -> Result<(Evaluation<'p>, Hits), Abort> {
+        let Policy { logic, sources, .. } = policy;
+        let StoredDecision { ref event, at_us, .. } = *decision;
+
+        match origin {
+            Origin::Prebuilt { histories, index } => {
+                let inputs = PrebuiltInputs::new(policy, &self.store, histories, index, event, at_us);
+                evaluate(logic, event, at_us, &inputs, |_| false, &mut self.buffers)
+            }
+            Origin::File => {
+                let stores = Stores::without_transaction(&self.store, &[], at_us);
+                let inputs = StoreInputs::new(sources, stores, event);
+                evaluate(logic, event, at_us, &inputs, |_| false, &mut self.buffers)
+            }
+            Origin::Stored(StoredOrigin { now_us, demoted, labels, .. }) => {
+                let mark = self.store.mark();
+                self.restore_rows(policy, decision);
+
+                let stores = Stores::without_transaction(&self.store, &[], now_us);
+                let mut inputs = StoreInputs::new(sources, stores, event);
+                inputs.hide_later_labels(labels);
+                let mut is_suppressed =
+                    suppression::mute_filter(&policy.event, sources, &self.store, event, now_us);
+                let is_muted = move |rule: &Rule| match demoted {
+                    Some(demoted) => demoted.contains(&&*rule.name) || is_suppressed(rule),
+                    None => decision.has_muted(&rule.name),
+                };
+
+                let result = evaluate(logic, event, at_us, &inputs, is_muted, &mut self.buffers);
+                self.store.rollback_to(mark);
+                result
+            }
+        }
+    }
+
+    /// Restores the entity row values that the original decision read.
+    fn restore_rows(&mut self, policy: &Policy, decision: &StoredDecision<'_>) {
+        for entity in &policy.sources.entities {
+            let key = &decision.event[entity.value];
+            let Some(table) = entity.row.filter(|_| *key != Value::Null) else { continue };
+            let known = entity.row_columns.iter().filter_map(|(column, mark)| {
+                let (_, value) = decision.extras.row_values.iter().find(|(known, _)| known == mark)?;
+                Some(value.as_ref().map(|value| (*column, value)))
+            });
+            // Ignore errors. A deleted row cannot be restored if it has required columns that were not
+            // recorded.
+            let _ = match known.collect::<Option<Vec<_>>>() {
+                Some(values) => set_columns(&mut self.store, table, key, values, decision.decided_us),
+                None => {
+                    dynamic::delete(&mut self.store, table, std::slice::from_ref(key)).map_err(Abort::from)
+                }
+            };
+        }
+    }
+
+    fn compute_outputs(&self, policy: &Policy, decision: &mut StoredDecision<'_>) -> Result<(), Abort> {
+        let observations = &self.buffers.observations;
+        decision.extras.computed =
+            policy.logic.computed_values(&decision.event, decision.at_us, observations)?;
+        Ok(())
+    }
+
+    /// Writes an event's row, and the side effects of its `hits` if it was decided again.
+    fn write(
+        &mut self,
+        policy: &Policy,
+        decided: &IdentifiedDecision<'_>,
+        origin: Origin<'_>,
+        hits: Option<&[u16]>,
+    ) -> Result<(), Abort> {
+        let now_us = match origin {
+            Origin::Stored(stored) => stored.now_us,
+            Origin::File => decided.decision.at_us,
+            Origin::Prebuilt { .. } => return Ok(()),
+        };
+
+        self.transaction(policy, now_us, |partitions, text| {
+            let event = &policy.event;
+            let inserted = if hits.is_none() && decided.decision.extras.import.is_some() {
+                import::insert_row(event, partitions.store_mut(0), &decided.id, &decided.decision, None)
+            } else {
+                let columns = &event.column_sources;
+                output_rows::insert_row(&mut partitions.at(0), event.table, columns, decided, text)
+            };
+            match (inserted, origin) {
+                // The key can be a duplicate if, after the decision, a SQL statement updated this row or
+                // deleted an earlier row with the same key. Keep the existing row.
+                (Err(Abort::Write(WriteError::Duplicate { .. })), Origin::Stored(_)) => {}
+                (inserted, _) => inserted?,
+            }
+
+            if let Some(hits) = hits {
+                side_effects::apply(policy, partitions, decided, hits)?;
+            }
+            Ok(())
+        })
+    }
+
+    /// Runs `work` with a text buffer, and rolls its writes back if it fails.
+    pub(crate) fn transaction(
+        &mut self,
+        policy: &Policy,
+        now_us: i64,
+        work: impl FnOnce(&mut Partitions<'_, '_>, &mut String) -> Result<(), Abort>,
+    ) -> Result<(), Abort> {
+        let mark = self.store.mark();
+        let stores = &mut [&mut self.store];
+        let partitions = &mut Partitions::one(stores, &policy.sources, now_us, Checkpoint::NEVER);
+        let result = work(partitions, &mut self.buffers.text);
+
+        if result.is_err() {
+            self.store.rollback_to(mark);
+        }
+        self.commit();
+        result
+    }
+
+    /// Discards the undo log and the effects, which a backtest does not need.
+    pub(crate) fn commit(&mut self) {
+        self.store.release_to(self.store.mark());
+        self.effects.clear();
+        self.store.drain_effects_into(&mut self.effects);
+        self.written_bytes += self.effects.len();
+        if self.written_bytes > self.scratch.buffer_bytes() {
+            self.flush();
+        }
+    }
+
+    /// Moves the rows of all history tables to temporary storage.
+    fn flush(&mut self) {
+        let Sandbox { store, scratch, disk, .. } = self;
+        let (writer, cache) = disk
+            .get_or_insert_with(|| (scratch.create(), SegmentCache::new(2 * scratch.buffer_bytes() as u64)));
+        let histories = (0..).zip(&store.catalog().tables).filter_map(|(id, table)| {
+            matches!(table.kind, TableKind::Table(TableOrganization::History { .. })).then_some(id)
+        });
+        let options = FlushOptions { tables: &histories.collect(), bytes_min: 0, cache };
+        let flush = or_raise(store.freeze().flush(options, &mut **writer));
+        store.install(flush);
+        store.release_to(store.mark());
+        drop(store.take_replaced());
+        self.written_bytes = 0;
+    }
+}
