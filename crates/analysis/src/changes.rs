@@ -17,7 +17,7 @@ use tollgate_rules::{
     model::{Evaluation, iso, outcome_name, text_of},
     runtime::stored_decision::StoredDecision,
 };
-use tollgate_storage::tier::{Direction, DiskView};
+use tollgate_storage::tier::{Direction, DiskError, DiskView};
 use utoipa::{IntoParams, ToSchema};
 
 /// The amount of stored data that one page may scan.
@@ -143,12 +143,12 @@ impl ChangeLog {
         filter: &ChangeFilter,
         position: u128,
         limit: usize,
-    ) -> Result<(Vec<ChangedDecision>, Option<u128>), String> {
+    ) -> Result<(Vec<ChangedDecision>, Option<u128>), DiskError> {
         let (mut found, mut scanned_bytes) = (Vec::new(), 0);
         let Some(view) = &self.0 else { return Ok((found, None)) };
         let mut cursor = view.range(&position.to_be_bytes(), &[u8::MAX; 17], Direction::Forward);
-        while let Some((key, value)) = cursor.next().map_err(|error| error.to_string())? {
-            let change = serde_json::from_slice(value).map_err(|error| error.to_string())?;
+        while let Some((key, value)) = cursor.next()? {
+            let change = serde_json::from_slice(value).map_err(|error| DiskError(error.to_string()))?;
             let is_match = filter.matches(&change);
             if is_match && found.len() == limit || scanned_bytes > SCAN_BYTES_MAX {
                 return Ok((found, key.first_chunk().copied().map(u128::from_be_bytes)));

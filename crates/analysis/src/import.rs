@@ -54,7 +54,7 @@ message! {
 
 impl ImportedEvent {
     /// Prepares an event. Fails if a computed value does not fit its column or exceeds the budget.
-    pub fn new(policy: &Policy, event: PastEvent<'_>) -> Result<ImportedEvent, String> {
+    pub fn new(policy: &Policy, event: PastEvent<'_>) -> Result<ImportedEvent, Abort> {
         let computed = computed_values(policy, &event)?;
         let id =
             policy.event.id.and_then(|id| text_of(&event.values[id])).map(|id| policy.event.decision_id(&id));
@@ -86,15 +86,15 @@ fn computable<'p>(policy: &'p Policy, source: &ColumnSource) -> Option<&'p Compu
 }
 
 /// Returns the key and value of each [`computable`] column.
-fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, Value)>, String> {
+fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, Value)>, Abort> {
     let outputs = Vec::from_iter(policy.event.column_sources.iter().filter_map(|it| computable(policy, it)));
     if outputs.is_empty() {
         return Ok(Vec::new());
     }
     let observe = || policy.logic.program.observe(&event.values, event.at_us, &NoData);
-    let observations = budget::limit(budget::EVENT_STEPS, observe).map_err(|error| error.to_string())?;
-    let values = policy.logic.values_of(outputs.into_iter(), &event.values, event.at_us, &observations);
-    values.map_err(|error| error.to_string())
+    let observations =
+        budget::limit(budget::EVENT_STEPS, observe).map_err(|error| Abort::user(error.to_string()))?;
+    policy.logic.values_of(outputs.into_iter(), &event.values, event.at_us, &observations)
 }
 
 /// Hashes an event's values. Adding or reordering columns does not change the result.

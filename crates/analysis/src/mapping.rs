@@ -77,14 +77,27 @@ pub(crate) fn is_read<'p>(
     })
 }
 
-fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), String> {
+/// A header that cannot be mapped to a policy's event with the given options.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct HeaderError(String);
+
+/// A row that is not a valid event.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct RowError(String);
+
+fn check_sizes(headers: &[String], options: &ImportDefaults) -> Result<(), HeaderError> {
     if headers.len() > COLUMNS_MAX {
-        return Err(format!("the header has {} columns; the limit is {COLUMNS_MAX}", headers.len()));
+        return Err(HeaderError(format!(
+            "the header has {} columns; the limit is {COLUMNS_MAX}",
+            headers.len()
+        )));
     }
     match headers.iter().chain(&options.time_format).find(|text| text.len() > NAME_BYTES_MAX) {
-        Some(text) => Err(format!(
+        Some(text) => Err(HeaderError(format!(
             "the column name or time format '{text:.40}...' is too long; the limit is {NAME_BYTES_MAX} bytes"
-        )),
+        ))),
         None => Ok(()),
     }
 }
@@ -98,7 +111,7 @@ struct Header<'a> {
 
 impl Header<'_> {
     /// Finds a column by its exact name, or else ignoring case and punctuation.
-    fn find(&mut self, name: &str) -> Result<Option<usize>, String> {
+    fn find(&mut self, name: &str) -> Result<Option<usize>, HeaderError> {
         fn folded(name: &str) -> impl Iterator<Item = char> {
             name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase)
         }
@@ -108,23 +121,27 @@ impl Header<'_> {
             found.extend((0..names.len()).filter(|at| folded(&names[*at]).eq(folded(name))));
         }
         if found.len() > 1 {
-            return Err(format!("the header has {} columns named {name}; rename all but one", found.len()));
+            return Err(HeaderError(format!(
+                "the header has {} columns named {name}; rename all but one",
+                found.len()
+            )));
         }
         Ok(found.pop().inspect(|at| self.is_used[*at] = true))
     }
 
     /// Finds a column that an option names. An empty name means no column.
-    fn require(&mut self, name: &str) -> Result<Option<usize>, String> {
+    fn require(&mut self, name: &str) -> Result<Option<usize>, HeaderError> {
         if name.is_empty() {
             return Ok(None);
         }
         self.find(name)?.map(Some).ok_or_else(|| {
             let hint = did_you_mean(name, self.names.iter().map(String::as_str));
-            format!("the header has no column {name:?} (it has {:.1000}){hint}", self.names.join(", "))
+            let names = self.names.join(", ");
+            HeaderError(format!("the header has no column {name:?} (it has {names:.1000}){hint}"))
         })
     }
 
-    fn column_for(&mut self, name: &str) -> Result<Option<usize>, String> {
+    fn column_for(&mut self, name: &str) -> Result<Option<usize>, HeaderError> {
         match self.options.columns.get(name) {
             Some(header) => self.require(header),
             None => self.find(name),
@@ -132,7 +149,7 @@ impl Header<'_> {
     }
 
     /// Finds a field by its column name, or else by its name in the policy's messages.
-    fn origin(&mut self, policy: &Policy, field: usize) -> Result<Origin, String> {
+    fn origin(&mut self, policy: &Policy, field: usize) -> Result<Origin, HeaderError> {
         let name = &policy.event.fields()[field].name;
         let mapped = self.options.columns.get(name);
         if mapped.is_some_and(|header| header == ROW_ID) {
@@ -154,7 +171,7 @@ impl Header<'_> {
     }
 
     /// Checks the fields without a column, each with whether it is required, and returns warnings.
-    fn check(&self, missing: &[(&str, bool)]) -> Result<Vec<String>, String> {
+    fn check(&self, missing: &[(&str, bool)]) -> Result<Vec<String>, HeaderError> {
         let unused = self.names.iter().zip(&self.is_used).filter(|(name, used)| !**used && !name.is_empty());
         let unused = Vec::from_iter(unused.map(|(name, _)| name.as_str()));
         let (mut errors, mut optional, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
@@ -173,7 +190,7 @@ impl Header<'_> {
             warnings.push(format!("columns that the policy does not use: {:.1000}", unused.join(", ")));
         }
         if !errors.is_empty() {
-            return Err([errors, warnings].concat().join("\n"));
+            return Err(HeaderError([errors, warnings].concat().join("\n")));
         }
         if !optional.is_empty() {
             warnings.push(format!("no column for {}; using NULL or the default", optional.join(", ")));
@@ -195,17 +212,19 @@ impl ColumnMapping {
         catalog: &Catalog,
         headers: &[String],
         overrides: &ImportDefaults,
-    ) -> Result<ColumnMapping, String> {
+    ) -> Result<ColumnMapping, HeaderError> {
         let (event, mut options) = (&policy.event, policy.import.with(overrides));
         check_sizes(headers, &options)?;
         let known = event.file_columns();
         if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
             let (hint, known) = (did_you_mean(name, known.iter().copied()), known.join(", "));
-            return Err(format!("cannot map {name}: the event's fields are {known}{hint}"));
+            return Err(HeaderError(format!("cannot map {name}: the event's fields are {known}{hint}")));
         }
         let label_name = event.label.map(|_| event.label_columns[0].0.as_str());
         if let Some(header) = options.label_column.clone() {
-            let name = label_name.ok_or("the policy has no labels; set `label` in its [event] section")?;
+            let name = label_name.ok_or_else(|| {
+                HeaderError("the policy has no labels; set `label` in its [event] section".to_string())
+            })?;
             if !overrides.columns.contains_key(name) {
                 options.columns.insert(name.to_string(), header);
             }
@@ -233,10 +252,12 @@ impl ColumnMapping {
             && options.label_delay_us.is_none()
             && label.is_some_and(|(_, column)| is_read(readers, catalog, event.table, column))
         {
-            return Err("the pack reads labels, so it needs the time at which each became known; use \
-                        --label-time COLUMN or --label-delay DURATION, or set label_time or label_delay in \
-                        [import]"
-                .to_string());
+            return Err(HeaderError(
+                "the pack reads labels, so it needs the time at which each became known; use \
+                 --label-time COLUMN or --label-delay DURATION, or set label_time or label_delay in \
+                 [import]"
+                    .to_string(),
+            ));
         }
         let label = label.map(|(at, column)| (at, catalog.table(event.table).columns[column].column_type));
         let headers = headers.to_vec();
@@ -263,10 +284,10 @@ impl ColumnMapping {
         number: u64,
         cell: impl Fn(usize) -> Option<&'r str>,
         mut buffer: Vec<Value>,
-    ) -> Result<PastEvent<'r>, String> {
+    ) -> Result<PastEvent<'r>, RowError> {
         let event = &policy.event;
         let invalid = |column: usize, reason: String| {
-            tokens::masked(event, format!("{}: {reason}", self.headers[column]))
+            RowError(tokens::masked(event, format!("{}: {reason}", self.headers[column])))
         };
         let text_in = |column: usize| Some((column, cell(column)?.trim())).filter(|it| !it.1.is_empty());
         let time_in = |column: Option<usize>| {
@@ -295,9 +316,9 @@ impl ColumnMapping {
             _ => time_in(self.time_column)?.unwrap_or(NO_TIME_US),
         };
         let (values, at_us) =
-            prepare::values(event, key, buffer, now_us).map_err(|error| error.to_string())?;
+            prepare::values(event, key, buffer, now_us).map_err(|error| RowError(error.to_string()))?;
         if at_us == NO_TIME_US {
-            return Err(format!("{}: the event time is missing", event.names[event.time]));
+            return Err(RowError(format!("{}: the event time is missing", event.names[event.time])));
         }
         let (mut label, mut label_known_us) = (None, None);
         if let Some((column, label_type)) = self.label
@@ -307,7 +328,11 @@ impl ColumnMapping {
             label_known_us = time_in(self.label_time)?.or(self.options.label_delay_us.map(|it| at_us + it));
         }
         if let Some(known_us) = label_known_us.filter(|known_us| *known_us < at_us) {
-            return Err(format!("the label time {} is before the event time {}", iso(known_us), iso(at_us)));
+            return Err(RowError(format!(
+                "the label time {} is before the event time {}",
+                iso(known_us),
+                iso(at_us)
+            )));
         }
         let action = self.action.and_then(text_in).map(|(_, text)| text);
         Ok(PastEvent { values, at_us, label, label_known_us, action })

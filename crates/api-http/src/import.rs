@@ -151,11 +151,12 @@ impl ImportRequest {
         if cells.len() != self.columns.len() {
             return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
         }
-        let event = mapping.read(policy, key, number, |at| Some(&*cells[at].as_ref()?.0), Vec::new())?;
+        let event = mapping.read(policy, key, number, |at| Some(&*cells[at].as_ref()?.0), Vec::new());
+        let event = event.map_err(|error| error.to_string())?;
         if warnings.len() < WARNINGS_MAX {
             warnings.extend(import::event_warnings(policy, &event));
         }
-        ImportedEvent::new(policy, event)
+        ImportedEvent::new(policy, event).map_err(|error| error.to_string())
     }
 }
 
@@ -191,7 +192,8 @@ async fn handle(
     }
     let mapping = ColumnMapping::new(policy, policies, catalog, &request.columns, &request.overrides());
     // In a file without a header, the column names are the values of the first event.
-    let mapping = mapping.map_err(|reason| ApiError::parameter("columns", masked(&policy.event, reason)))?;
+    let mapping =
+        mapping.map_err(|error| ApiError::parameter("columns", masked(&policy.event, error.to_string())))?;
     let warnings =
         mapping.warnings.iter().cloned().chain(import::warning(policy, policies, catalog, &mapping));
     let mut result = ImportResult {

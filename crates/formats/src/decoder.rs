@@ -67,7 +67,7 @@ enum Reader {
 
 impl Reader {
     fn framed(schema_type: SchemaType, selection: Selection) -> Result<Reader, FormatError> {
-        schema_type.check_available().map_err(FormatError::Unavailable)?;
+        schema_type.check_available()?;
         Ok(Reader::Framed(FramedReader::new(schema_type, selection)))
     }
 }

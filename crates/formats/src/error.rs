@@ -1,4 +1,4 @@
-//! Errors in topic properties and in individual messages.
+//! Errors in topic properties, schemas and individual messages.
 
 /// An invalid topic declaration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,6 +23,11 @@ pub enum FormatError {
     #[error("Protobuf is supported only for incoming records; set consumer.format to csv, json or avro")]
     ProtobufOutput,
 }
+
+/// The reason why an Avro, Protobuf or JSON schema is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidSchema(pub String);
 
 /// An error from decoding a message into parameters. Positions are zero-based, as in procedure call errors.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -62,7 +62,8 @@ impl FramedReader {
 
     pub(crate) fn prepare(&self, source: &SchemaSource) -> WriterSchema {
         let selection = self.selection.clone();
-        let reader = Schema::parse(source).and_then(|schema| match (schema.parsed, self.schema_type) {
+        let schema = Schema::parse(source).map_err(|error| error.to_string());
+        let reader = schema.and_then(|schema| match (schema.parsed, self.schema_type) {
             (Parsed::Avro(schema), SchemaType::Avro) => {
                 Ok(Reader::Avro(Arc::new(avro::Reader::new(schema, selection))))
             }

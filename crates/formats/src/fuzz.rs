@@ -1,7 +1,7 @@
 //! Fuzz targets for the decoders of untrusted input, covering every parameter type.
 
 use crate::{
-    DecodeError, Decoder, Format, Options,
+    DecodeError, Decoder, Format, InvalidSchema, Options,
     options::CsvOptions,
     schema::{Comparisons, Schema, SchemaSource, SchemaType},
 };
@@ -124,7 +124,7 @@ fn decode_framed(input_format: Format, source: &SchemaSource, message: &[u8]) ->
 }
 
 /// Parses, validates and normalizes a schema, and compares it with itself.
-pub fn schema(schema_type: SchemaType, text: &[u8]) -> Result<(), String> {
+pub fn schema(schema_type: SchemaType, text: &[u8]) -> Result<(), InvalidSchema> {
     let source = SchemaSource::new(schema_type, &String::from_utf8_lossy(text));
     let schema = Schema::parse(&source)?;
     schema.validate()?;

@@ -38,7 +38,7 @@ mod tests;
 
 pub use decoder::{Decoder, Member};
 pub use encoder::Encoder;
-pub use error::{DecodeError, FormatError};
+pub use error::{DecodeError, FormatError, InvalidSchema};
 pub use framed::{WriterSchema, split_header};
 pub use options::{Format, Options};
 pub use selection::DeclaredFields;

@@ -1,6 +1,6 @@
 //! Avro, Protobuf and JSON schemas as a schema registry needs them: parsed, identified and compared.
 
-use crate::{avro, json, protobuf};
+use crate::{FormatError, InvalidSchema, avro, json, protobuf};
 use serde_json::Value as Json;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
@@ -32,8 +32,12 @@ impl SchemaType {
     }
 
     /// Checks that this build supports the type. The error names the missing Cargo feature.
-    pub fn check_available(self) -> Result<(), String> {
-        if self == SchemaType::Protobuf { protobuf::check_available() } else { Ok(()) }
+    pub fn check_available(self) -> Result<(), FormatError> {
+        if self == SchemaType::Protobuf {
+            protobuf::check_available().map_err(FormatError::Unavailable)
+        } else {
+            Ok(())
+        }
     }
 }
 
@@ -58,11 +62,11 @@ impl SchemaSource {
     }
 
     /// Returns bytes that are equal for all spellings of this schema. Only Protobuf needs the references.
-    pub fn normalized(&self) -> Result<Vec<u8>, String> {
+    pub fn normalized(&self) -> Result<Vec<u8>, InvalidSchema> {
         let json = match self.schema_type {
-            SchemaType::Avro => avro::normalize_schema(parse_json(&self.text)?),
+            SchemaType::Avro => avro::normalize_schema(parse_json(&self.text).map_err(InvalidSchema)?),
             SchemaType::Json => {
-                let mut json = parse_json(&self.text)?;
+                let mut json = parse_json(&self.text).map_err(InvalidSchema)?;
                 json.sort_all_objects();
                 json
             }
@@ -72,8 +76,8 @@ impl SchemaSource {
     }
 
     /// Compiles a Protobuf schema to an encoded `FileDescriptorProto`.
-    pub fn file_descriptor(&self) -> Result<Vec<u8>, String> {
-        contain_panic(|| protobuf::Schema::parse(self).map(|schema| schema.encode()))
+    pub fn file_descriptor(&self) -> Result<Vec<u8>, InvalidSchema> {
+        contain_panic(|| protobuf::Schema::parse(self).map(|schema| schema.encode())).map_err(InvalidSchema)
     }
 }
 
@@ -92,7 +96,7 @@ pub(crate) enum Parsed {
 
 impl Schema {
     /// Parses a schema with bounded work.
-    pub fn parse(source: &SchemaSource) -> Result<Schema, String> {
+    pub fn parse(source: &SchemaSource) -> Result<Schema, InvalidSchema> {
         let parsed = contain_panic(|| match source.schema_type {
             SchemaType::Avro => avro::Schema::parse(source).map(|schema| Parsed::Avro(Box::new(schema))),
             SchemaType::Protobuf => protobuf::Schema::parse(source).map(Parsed::Protobuf),
@@ -106,16 +110,16 @@ impl Schema {
                 }))
             }
         });
-        let parsed = parsed.map_err(|reason| format!("{reason:.500}"))?;
+        let parsed = parsed.map_err(|reason| InvalidSchema(format!("{reason:.500}")))?;
         let weight = if let Parsed::Avro(schema) = &parsed { schema.weight } else { 0 };
         Ok(Schema { parsed, steps: weight.max(source.bytes() / BYTES_PER_STEP) })
     }
 
     /// Applies the checks that a new schema must pass, but that decoding does not depend on.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), InvalidSchema> {
         match &self.parsed {
-            Parsed::Avro(schema) => avro::check_defaults(schema),
-            Parsed::Json(document) => json::compatibility::validate(document),
+            Parsed::Avro(schema) => avro::check_defaults(schema).map_err(InvalidSchema),
+            Parsed::Json(document) => json::compatibility::validate(document).map_err(InvalidSchema),
             Parsed::Protobuf(_) => Ok(()),
         }
     }

@@ -142,7 +142,7 @@ impl Replay {
                         buffer = event.values;
                     }
                     Err(reason) => {
-                        file.rejects.add(line, &reason, file.data.record());
+                        file.rejects.add(line, &reason.to_string(), file.data.record());
                         buffer = Vec::new();
                     }
                 }

@@ -94,7 +94,7 @@ impl StoredBacktests {
     ) -> Result<(Vec<ChangedDecision>, Option<u128>), ApiError> {
         let changes = self.get(name)?;
         let page = crate::packs::analyze(move || changes.page(&filter, position, limit)).await?;
-        page.map_err(|error| ApiError::unavailable("unavailable", error))
+        page.map_err(|error| ApiError::unavailable("unavailable", error.to_string()))
     }
 }
 

@@ -15,8 +15,9 @@ use tollgate_schema::{
 const ID: u32 = 70_000;
 
 pub(super) fn parse(text: &str) -> Result<Schema, String> {
-    let schema = Schema::parse(&SchemaSource::new(SchemaType::Avro, text))?;
-    schema.validate().map(|()| schema)
+    let schema =
+        Schema::parse(&SchemaSource::new(SchemaType::Avro, text)).map_err(|error| error.to_string())?;
+    schema.validate().map(|()| schema).map_err(|error| error.to_string())
 }
 
 fn add_schema(decoder: &mut Decoder, id: u32, text: &str) {

@@ -105,7 +105,7 @@ fn built_in_files_compile() {
 #[test]
 fn hostile_schemas_are_rejected() {
     let check = |text: &str, expected: &str| {
-        let error = source(text).file_descriptor().unwrap_err();
+        let error = source(text).file_descriptor().unwrap_err().to_string();
         assert!(error.contains(expected), "{error:.300}");
     };
     check("import \"Cargo.toml\";", "not found");
@@ -139,5 +139,5 @@ fn paths_through_public_imports_are_limited() {
         SchemaSource { references, ..source(&imports(count)) }.file_descriptor()
     };
     compile(8).unwrap();
-    assert!(compile(20).unwrap_err().contains("public imports"));
+    assert!(compile(20).unwrap_err().to_string().contains("public imports"));
 }

@@ -77,7 +77,8 @@ impl Registry {
             && query.text("format").as_deref() == Some("serialized")
         {
             let descriptor = self.source(definition).and_then(|source| source.file_descriptor());
-            formatted.text = BASE64_STANDARD.encode(descriptor.map_err(Rejection::InvalidSchema)?);
+            let descriptor = descriptor.map_err(|error| Rejection::InvalidSchema(error.to_string()))?;
+            formatted.text = BASE64_STANDARD.encode(descriptor);
         }
         Ok(formatted)
     }

@@ -7,7 +7,7 @@ use super::{
 };
 use ring::digest::{SHA256, digest};
 use std::{collections::BTreeMap, sync::Arc};
-use tollgate_formats::schema::SchemaSource;
+use tollgate_formats::{InvalidSchema, schema::SchemaSource};
 
 /// The SHA-256 digest of a schema's type, references and normalized form.
 pub(crate) type Identity = [u8; 32];
@@ -56,7 +56,7 @@ pub(super) struct Referrer<'r> {
 }
 
 /// Computes the identity of a schema with these direct references.
-pub(super) fn identify(source: &SchemaSource, references: &[Reference]) -> Result<Identity, String> {
+pub(super) fn identify(source: &SchemaSource, references: &[Reference]) -> Result<Identity, InvalidSchema> {
     let mut bytes =
         serde_json::to_vec(&(source.schema_type, references)).expect("references always serialize");
     bytes.extend(source.normalized()?);
@@ -87,11 +87,12 @@ impl Registry {
     }
 
     /// Returns a schema together with all that it references.
-    pub(super) fn source(&self, definition: &Definition) -> Result<SchemaSource, String> {
+    pub(super) fn source(&self, definition: &Definition) -> Result<SchemaSource, InvalidSchema> {
         let mut resolver = Resolver::new(definition.clone());
         while let Some(reference) = resolver.next_reference() {
             let version = self.find_version(&reference.subject, &reference.version.to_string(), true).ok();
-            resolver.provide(reference, version.map(|(_, version)| self.definition(version).clone()))?;
+            let found = version.map(|(_, version)| self.definition(version).clone());
+            resolver.provide(reference, found).map_err(InvalidSchema)?;
         }
         Ok(resolver.finish())
     }
@@ -163,7 +164,7 @@ impl Registry {
         let source = |definition: &Definition| SchemaSource::new(definition.schema_type, &definition.text);
         let identity = identity
             .map_or_else(|| identify(&source(definition), &definition.references), Ok)
-            .map_err(invalid)?;
+            .map_err(|error| invalid(error.to_string()))?;
         if self.schemas.get(&id).is_some_and(|stored| stored.identity != identity) {
             return Err(invalid("the ID belongs to another schema".to_owned()));
         }

@@ -39,8 +39,8 @@ struct NewSchema {
     identity: Identity,
 }
 
-fn invalid(reason: String) -> Rejection {
-    Rejection::InvalidSchema(format!("{reason:.300}"))
+fn invalid(reason: impl ToString) -> Rejection {
+    Rejection::InvalidSchema(format!("{:.300}", reason.to_string()))
 }
 
 /// Removes insignificant whitespace from JSON, preserving the order of members.
@@ -73,10 +73,8 @@ impl Registry {
                 "schema IDs are assigned by the registry; IMPORT mode is not supported".to_owned(),
             ));
         }
-        let text = request
-            .schema
-            .filter(|text| !text.is_empty())
-            .ok_or_else(|| invalid("the schema is empty".to_owned()))?;
+        let text =
+            request.schema.filter(|text| !text.is_empty()).ok_or_else(|| invalid("the schema is empty"))?;
         if text.len() > SCHEMA_BYTES_MAX {
             return Err(invalid(format!(
                 "the schema is too large ({} bytes); the limit is {SCHEMA_BYTES_MAX}",
@@ -85,7 +83,7 @@ impl Registry {
         }
         // Escaping would make these six times larger.
         if text.chars().any(|c| c < ' ' && !c.is_ascii_whitespace()) {
-            return Err(invalid("the schema contains a control character".to_owned()));
+            return Err(invalid("the schema contains a control character"));
         }
         let references = self.pin_references(request.references.unwrap_or_default()).map_err(invalid)?;
         let mut definition = Definition { schema_type, references, text };
@@ -160,7 +158,7 @@ impl Registry {
             let found = match self.source(self.definition(entry.1)).and_then(|source| Schema::parse(&source))
             {
                 Ok(schema) => level.compare(new, &schema, &mut comparisons),
-                Err(reason) => vec![Incompatibility::new("INVALID_EARLIER_SCHEMA", reason)],
+                Err(reason) => vec![Incompatibility::new("INVALID_EARLIER_SCHEMA", reason.to_string())],
             };
             (!found.is_empty()).then_some((*entry, found))
         })
