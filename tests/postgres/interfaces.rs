@@ -119,3 +119,12 @@ fn shell_aligns_numbers_and_prints_notices() {
     assert!(table.contains("amount  due         paid\n  1.50  2024-03-05  true\n"), "{table}{notices}");
     assert!(notices.contains("NUMERIC column FEE") && notices.contains("NOTICE: hello"), "{notices}");
 }
+
+#[test]
+fn plain_procedure_warns_about_its_conventions() {
+    let server = Server::start();
+    let script = "CREATE TABLE fees (fee float); CREATE PROCEDURE Rounded AS SELECT round(fee) FROM fees";
+    let notices = String::from_utf8(run_shell(&server, &[script]).stderr).unwrap();
+
+    assert!(notices.contains("procedure Rounded follows VoltDB's conventions"), "{notices}");
+}

@@ -2,7 +2,7 @@
 
 use super::{
     super::{
-        DdlError, DdlErrorKind,
+        DdlError, DdlErrorKind, Dialect,
         statement::{CreateProcedure, Drop, Name, PartitionOn},
     },
     Builder, find_column,
@@ -29,6 +29,15 @@ impl Builder {
         if existing.is_some_and(|position| !create.replaces || position < self.base.procedures) {
             return Err(DdlErrorKind::DuplicateProcedure.at(*at, format!("procedure {name} already exists")));
         }
+
+        if self.dialect == Dialect::PostgreSql && create.sql.is_some() && create.plpgsql.is_none() {
+            let message = format!(
+                "procedure {name} follows VoltDB's conventions, so casts, rounding and NULL ordering can differ \
+                 from those of your queries; use LANGUAGE plpgsql for PostgreSQL's"
+            );
+            self.warn(*at, message);
+        }
+
         let procedure = self.procedure(create)?;
         match existing.map(|position| &mut self.catalog.procedures[position]) {
             // Keep the spelling of the name, so that in-flight calls still find the procedure.
