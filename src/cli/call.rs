@@ -135,6 +135,7 @@ mod tests {
                 default: None,
                 default_now: false,
                 has_postgres_input: false,
+                is_time_of_day: false,
             }
         };
         let procedure = DeclaredProcedure {

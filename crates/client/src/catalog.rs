@@ -20,6 +20,8 @@ pub struct DeclaredField {
     pub default_now: bool,
     /// Whether text must be sent unchanged, for the server to read with PostgreSQL's input function.
     pub has_postgres_input: bool,
+    /// Whether this is a TIME column, which is stored as a TIMESTAMP.
+    pub is_time_of_day: bool,
 }
 
 /// A table with its columns in order.
@@ -132,9 +134,11 @@ fn fields_of(
         let default_now = default == Some("CURRENT_TIMESTAMP");
         let default = default.and_then(|text| parse_default(text, declared_type));
         let has_postgres_input = columns.text(row, "REMARKS") == Some("POSTGRESQL_INPUT");
+        // This is the SQL standard's code for TIME.
+        let is_time_of_day = columns.integer(row, "SQL_DATETIME_SUB") == Some(2);
         found.push((
             position,
-            DeclaredField { name, declared_type, default, default_now, has_postgres_input },
+            DeclaredField { name, declared_type, default, default_now, has_postgres_input, is_time_of_day },
         ));
     }
     found.sort_by_key(|(position, _)| *position);
@@ -263,6 +267,7 @@ mod tests {
                 default: None,
                 default_now: false,
                 has_postgres_input: false,
+                is_time_of_day: false,
             }
         };
         let text = column("NAME", Type::Varchar { max: 9, in_bytes: true });

@@ -6,8 +6,10 @@ use csv::StringRecord;
 use tollgate_client::catalog::{DeclaredField, DeclaredTable};
 use tollgate_schema::{
     suggest::did_you_mean,
-    value::{Value, convert},
+    types::Type,
+    value::{Value, convert, timestamp::parse_any_year},
 };
+use tollgate_sql::{SqlType, postgres};
 
 /// Whether the first line names the columns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +114,7 @@ impl ColumnMap {
             Origin::Default(value) => Ok(value.clone()),
             Origin::Field(field) => match &record[*field] {
                 "" | "\\N" => Ok(Value::Null),
-                text => declared.parse(text),
+                text => parse_field(declared, text),
             },
         };
         self.columns.iter().map(value).collect()
@@ -122,11 +124,28 @@ impl ColumnMap {
     pub(super) fn convert(&self, row: &[Value]) -> Result<Vec<Value>> {
         let value = |(declared, origin): &(DeclaredField, Origin)| match origin {
             Origin::Default(value) => Ok(value.clone()),
+            Origin::Field(field) if let Value::Varchar(text) = &row[*field] => parse_field(declared, text),
             Origin::Field(field) => convert(&row[*field], declared.declared_type)
                 .map_err(|error| anyhow!("{}: {error}", declared.name)),
         };
         self.columns.iter().map(value).collect()
     }
+}
+
+/// Parses text, including the values that `tollgate sql` exports but VoltDB's formats lack.
+fn parse_field(declared: &DeclaredField, text: &str) -> Result<Value, String> {
+    let parse_time =
+        |sql_type| Some(Value::Timestamp(postgres::input(text, sql_type, &postgres::UTC).ok()?.integer()));
+
+    declared.parse(text).or_else(|error| {
+        let value = match declared.declared_type {
+            Type::Timestamp if declared.is_time_of_day => parse_time(SqlType::Time),
+            Type::Timestamp if text.ends_with(" BC") => parse_time(SqlType::Timestamp),
+            Type::Timestamp => parse_any_year(text).map(Value::Timestamp),
+            _ => None,
+        };
+        value.ok_or(error)
+    })
 }
 
 fn looks_like_name(field: &str) -> bool {
@@ -156,7 +175,6 @@ fn unknown_column(table: &DeclaredTable, name: &str, header: Header) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tollgate_schema::types::Type;
 
     fn stations() -> DeclaredTable {
         let column = |name: &str, declared_type, default| DeclaredField {
@@ -165,6 +183,7 @@ mod tests {
             default,
             default_now: declared_type == Type::Timestamp,
             has_postgres_input: false,
+            is_time_of_day: false,
         };
         let columns = vec![
             column("STATION_ID", Type::SmallInt, None),

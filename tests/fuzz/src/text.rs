@@ -409,6 +409,7 @@ pub(super) const CSV: Decoder = Decoder {
             default: None,
             default_now: false,
             has_postgres_input: false,
+            is_time_of_day: false,
         };
         let columns: Vec<DeclaredField> = (0..).zip(types).map(column).collect();
         let rows = rows_of_csv(&columns, bytes);

@@ -6,10 +6,14 @@ use serde_json::json;
 use tollgate_schema::{
     catalog::{Catalog, ColumnDef, KeyDef, TableDef, TableKind},
     codec::RowWriter,
+    refinement::Refinement,
     types::Type,
     value::Value,
 };
 use tollgate_sql::{PlanBudget, PlanContext, describe_view};
+
+/// The SQL standard's `SQL_DATETIME_SUB` code for TIME.
+const SQL_CODE_TIME: i32 = 2;
 
 /// Returns all tables except system tables.
 fn user_tables(catalog: &Catalog) -> impl Iterator<Item = &TableDef> {
@@ -106,7 +110,8 @@ pub(super) fn columns(catalog: &Catalog) -> ResultTables {
         put_opt_i32(put_opt_i32(r, jdbc.scale), jdbc.radix).put_i32(i32::from(column.nullable));
         r.put_opt_str(column.is_partitioning.then_some("PARTITION_COLUMN"));
         r.put_opt_str(column.default.as_deref());
-        put_opt_i32(nulls(r, 2), jdbc.octets).put_i32(column.position as i32 + 1);
+        put_opt_i32(nulls(r, 1), column.is_time_of_day.then_some(SQL_CODE_TIME));
+        put_opt_i32(r, jdbc.octets).put_i32(column.position as i32 + 1);
         r.put_str(if column.nullable { "YES" } else { "NO" });
         nulls(r, 4).put_str("NO");
     })
@@ -120,6 +125,7 @@ struct ColumnInfo<'a> {
     column_type: Type,
     nullable: bool,
     is_partitioning: bool,
+    is_time_of_day: bool,
     default: Option<String>,
 }
 
@@ -132,6 +138,7 @@ fn stored_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
             column_type: column.column_type,
             nullable: column.nullable,
             is_partitioning: table.partition_column == Some(position),
+            is_time_of_day: matches!(column.refinement, Some(Refinement::Time(_))),
             default: default_text(column),
         })
     })
@@ -149,6 +156,7 @@ fn computed_columns(catalog: &Catalog) -> impl Iterator<Item = ColumnInfo<'_>> {
             name: column.name,
             nullable: true,
             is_partitioning: false,
+            is_time_of_day: false,
             default: None,
         })
     })
