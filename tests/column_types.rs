@@ -1,4 +1,4 @@
-//! BOOLEAN, UUID and TEXT columns in rules, files and JSON.
+//! Column types in rules, files and JSON.
 
 use crate::support::{http, server::Server};
 use serde_json::{Value, json};
@@ -91,4 +91,90 @@ fn files_round_trip_across_restart() {
     server.restart();
     run(&server, &["sql", "SELECT * FROM riders WHERE trusted", "--output", csv]);
     assert_eq!(fs::read_to_string(csv).unwrap(), format!("rider_id,trusted\n{RIDER},true\n"));
+}
+
+/// Each column type with a value in PostgreSQL's input format.
+const SAMPLES: &[(&str, &str)] = &[
+    ("boolean", "true"),
+    ("tinyint", "-127"),
+    ("smallint", "300"),
+    ("integer", "70000"),
+    ("bigint", "9007199254740993"),
+    ("real", "0.1"),
+    ("float", "0.1"),
+    ("numeric", "12345678901234567890.000000000001"),
+    ("numeric(4, 2)", "1.50"),
+    ("text", "00FF"),
+    ("bytea", "\\x00ff"),
+    ("uuid", RIDER),
+    ("date", "2024-03-05"),
+    ("date", "0044-03-15 BC"),
+    ("time", "10:30:00.5"),
+    ("time", "24:00:00"),
+    ("timestamp", "2024-03-05 10:30:00.000001"),
+    ("timestamptz", "1970-01-01 00:00:01"),
+    ("jsonb", "{\"a\": [1, 2]}"),
+];
+
+/// Creates the table `samples`, with the columns `c0`, `c1` and so on, and one row.
+fn create_samples(server: &Server) {
+    let columns = SAMPLES.iter().enumerate().map(|(position, (name, _))| format!("c{position} {name}"));
+    run(server, &["sql", &format!("CREATE TABLE samples ({})", Vec::from_iter(columns).join(", "))]);
+
+    let values = Vec::from_iter(SAMPLES.iter().map(|(_, text)| format!("'{text}'")));
+    run(server, &["sql", &format!("INSERT INTO samples VALUES ({})", values.join(", "))]);
+}
+
+fn rows(server: &Server, sql: &str, parameters: Value) -> Value {
+    let response = post(server, "/api/v1/sql", json!({ "sql": sql, "parameters": parameters }));
+    assert_eq!(response["status"], "ok", "{sql}: {response}");
+    response["results"][0]["rows"].clone()
+}
+
+#[test]
+fn json_results_round_trip_as_parameters() {
+    let server = Server::start();
+    create_samples(&server);
+    let original = rows(&server, "SELECT * FROM samples", json!([]));
+
+    for (position, value) in original[0].as_array().unwrap().iter().enumerate() {
+        let sql = format!(
+            "SELECT c = $1, c IN ($1), c = ANY($2), c = COALESCE($1, c) FROM (SELECT c{position} AS c FROM samples) s"
+        );
+        assert_eq!(rows(&server, &sql, json!([value, [value]])), json!([[true, true, true, true]]), "{sql}");
+    }
+
+    let placeholders = ["?"; SAMPLES.len()].join(", ");
+    for source in [format!("VALUES ({placeholders})"), format!("SELECT {placeholders} FROM samples LIMIT 1")]
+    {
+        let sql = format!("INSERT INTO samples {source} RETURNING *");
+        assert_eq!(rows(&server, &sql, original[0].clone()), original);
+    }
+
+    for float in [-0.0, 0.999_999_999_999_999_9, 51.248_178_375_505_404] {
+        assert_eq!(rows(&server, "SELECT ?::float::text", json!([float]))[0][0], format!("{float}"));
+    }
+
+    for (sql, invalid) in [("SELECT ?::bytea", json!("text")), ("SELECT ?::date", json!(20_240_305))] {
+        let response = post(&server, "/api/v1/sql", json!({ "sql": sql, "parameters": [invalid] }));
+        assert_ne!(response["status"], "ok", "{sql}");
+    }
+}
+
+#[test]
+fn shell_exports_round_trip_through_load() {
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
+    create_samples(&server);
+    let original = rows(&server, "SELECT * FROM samples", json!([]));
+
+    for name in ["samples.csv", "samples.parquet"] {
+        let path = directory.path().join(name);
+        let path = path.to_str().unwrap();
+        run(&server, &["sql", "SELECT * FROM samples", "--output", path]);
+        run(&server, &["sql", "DELETE FROM samples"]);
+        run(&server, &["load", "samples", path]);
+
+        assert_eq!(rows(&server, "SELECT * FROM samples", json!([])), original, "{name}");
+    }
 }

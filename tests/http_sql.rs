@@ -166,11 +166,16 @@ fn postgresql_types_have_json_representations() {
     assert_eq!(found, json!([1, 3, "00FF", 5, "1.3"]));
 
     for (expression, expected) in [
-        ("COALESCE(SUM(cents), 0) + 16", json!("23")),
+        ("COALESCE(SUM(cents), 0) + 16", json!(23)),
+        ("(SELECT total FROM (SELECT SUM(cents) OVER () AS total FROM fees UNION SELECT 7) t)", json!(7)),
+        ("SUM(cents) FILTER (WHERE id > 2)", Json::Null),
+        ("SUM(cents) * 2000000000000000000", json!("14000000000000000000")),
+        ("SUM(cents::NUMERIC)", json!("7")),
+        ("EXTRACT(SECOND FROM MAX(paid))", json!("0.000005")),
         ("SUM(cents) / COUNT(*)", json!("3.5000000000000000")),
         ("SUM(cents)::BIGINT / 2", json!(3)),
         ("SUM(CASE WHEN cents > 3 THEN 1 ELSE id * 2 END) / 2", json!(1)),
-        ("EXTRACT(YEAR FROM MAX(paid))", json!("1970")),
+        ("EXTRACT(YEAR FROM MAX(paid))", json!(1970)),
         ("MAX(paid) + INTERVAL '1 second'", json!(1_000_005)),
         ("MAX(paid)::DATE + 1", json!(86_400_000_000_i64)),
         ("ARRAY_AGG(fee ORDER BY id)", json!(["1.3", "0.0"])),

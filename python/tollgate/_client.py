@@ -241,7 +241,7 @@ class Client:
         """Runs a read-only SQL query. `parameters` holds the values for `?` placeholders."""
         import pyarrow.ipc
 
-        body = encode({"sql": sql, "parameters": _sql_parameter(parameters), "read_only": True})
+        body = encode({"sql": sql, "parameters": parameters, "read_only": True})
         response = self._transport.request("/api/v1/sql?format=arrow", body, None, _BATCH_TIMEOUT)
         return pyarrow.ipc.open_stream(response.data).read_pandas(integer_object_nulls=True)
 
@@ -251,13 +251,6 @@ class Client:
         response = self._transport.request(path, encode(body), None, _BATCH_TIMEOUT).json()
         _warn(response.get("warnings", []), stacklevel=4)
         return response
-
-
-def _sql_parameter(value: Any) -> Any:
-    """Converts bytes, including those in lists, to PostgreSQL's input format."""
-    if isinstance(value, (list, tuple)):
-        return [_sql_parameter(item) for item in value]
-    return "\\x" + value.hex() if isinstance(value, bytes) else value
 
 
 def _split(policy: str) -> tuple[str, str]:

@@ -63,7 +63,7 @@ fn snapshot(server: &Server) {
 /// Asserts that a table has `count` rows, whose IDs add up to the sum of `0..count`.
 #[track_caller]
 fn assert_rows(server: &Server, table: &str, count: u64) {
-    let query = json!({ "sql": format!("SELECT COUNT(*), SUM(id)::BIGINT FROM {table}") });
+    let query = json!({ "sql": format!("SELECT COUNT(*), SUM(id) FROM {table}") });
     let reply = succeed(server, "/api/v1/sql", &query).to_string();
     assert!(reply.contains(&format!("[[{count},{}]]", (0..count).sum::<u64>())), "{count}: {reply}");
 }

@@ -21,7 +21,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
+use serde_json::{Value as Json, value::RawValue};
 use std::{io, pin::pin, sync::Arc, time::Duration};
 use tollgate_formats::{
     columnar::{ColumnarError, ColumnarFormat, write_result_set},
@@ -36,6 +36,7 @@ use tollgate_services::sql::{
     self, Cancellation, Diagnostic, Reason, Request, StatementError, StatementResult,
 };
 use tollgate_sql::{Column, Conventions, Datum, ErrorKind, ResultSet, SqlType};
+use tollgate_sys::offload;
 use utoipa::{IntoParams, ToSchema};
 
 /// Results with at least this many rows are encoded on a low-priority thread.
@@ -51,7 +52,7 @@ pub(crate) struct Statements {
     /// The values of the placeholders `?` or `$1`, `$2` and so on.
     #[schema(value_type = Vec<serde_json::Value>)]
     #[serde(default)]
-    parameters: Vec<Json>,
+    parameters: Vec<Box<RawValue>>,
     /// Whether to reject the request unless every statement is a query.
     #[serde(default)]
     pub(crate) read_only: bool,
@@ -201,16 +202,16 @@ pub(crate) async fn run(
     max_age: MaxAge,
 ) -> Result<(Vec<StatementResult>, Vec<Diagnostic>), ApiError> {
     let Statements { sql, parameters, read_only, allow_stale, timeout_ms } = statements;
-    let value = |(position, json): (usize, &Json)| {
-        let datum = match json {
-            Json::Array(items) => items.iter().map(datum_of).collect::<Option<_>>().map(Datum::Array),
-            _ => datum_of(json),
+    let value = |(position, json): (usize, &RawValue)| {
+        let datum = match serde_json::from_str::<Vec<&RawValue>>(json.get()) {
+            Ok(items) => items.into_iter().map(datum_of).collect::<Option<_>>().map(Datum::Array),
+            Err(_) => datum_of(json),
         };
         let reason = "a parameter must be a number, string, boolean, null, or an array of these";
         datum.ok_or_else(|| ApiError::parameter(&format!("parameters[{position}]"), reason))
     };
     let request = Request {
-        values: parameters.iter().enumerate().map(value).collect::<Result<_, _>>()?,
+        values: parameters.iter().map(Box::as_ref).enumerate().map(value).collect::<Result<_, _>>()?,
         conventions: Conventions::PostgreSql,
         timeout: timeout_ms.map(Duration::from_millis),
         may_be_stale: allow_stale,
@@ -222,21 +223,48 @@ pub(crate) async fn run(
         ..Request::new(sql)
     };
     let (cancellation, notices) = (request.cancellation.clone(), request.notices.clone());
-    let results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
+    let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
+
+    for result in &mut results {
+        if let StatementResult::Rows { rows, .. } = result {
+            narrow_integers(rows).await;
+        }
+    }
     Ok((results, std::mem::take(&mut *notices.lock())))
+}
+
+/// Converts each integral `numeric` column to BIGINT unless it overflows, so that clients receive a number.
+async fn narrow_integers(ResultSet { columns, rows }: &mut ResultSet) {
+    for (position, column) in columns.iter_mut().enumerate() {
+        if !column.is_integral || column.sql_type != SqlType::Decimal {
+            continue;
+        }
+
+        offload::if_large(rows.len() * size_of::<Datum>(), async {
+            if rows.iter().all(|row| row[position].numeric().to_i64().is_some()) {
+                column.sql_type = SqlType::BigInt;
+                for row in rows.iter_mut().filter(|row| !row[position].is_null()) {
+                    row[position] = row[position].numeric().to_i64().into();
+                }
+            }
+        })
+        .await;
+    }
 }
 
 /// Converts a JSON scalar. As with SQL literals, a fractional number becomes a DECIMAL if that is lossless,
 /// because such values are usually monetary amounts.
-fn datum_of(json: &Json) -> Option<Datum> {
-    Some(match json {
+fn datum_of(json: &RawValue) -> Option<Datum> {
+    Some(match serde_json::from_str(json.get()).ok()? {
         Json::Null => Datum::Null,
-        Json::Bool(boolean) => Datum::Boolean(*boolean),
+        Json::Bool(boolean) => Datum::Boolean(boolean),
         Json::String(text) => Datum::text(text),
         Json::Number(number) => number.as_i64().map(Datum::Integer).or_else(|| {
-            let float = number.as_f64()?;
+            // serde_json's own parser can be off in the last digit.
+            let float: f64 = json.get().parse().ok()?;
             let text = if number.is_u64() { number.to_string() } else { float.to_string() };
-            let is_exact = |decimal: &Decimal| decimal.to_string().parse() == Ok(float);
+            let is_exact =
+                |decimal: &Decimal| decimal.to_string().parse().map(f64::to_bits) == Ok(float.to_bits());
             Some(text.parse().ok().filter(is_exact).map_or(Datum::Float(float), Datum::from))
         })?,
         Json::Array(_) | Json::Object(_) => return None,

@@ -241,11 +241,13 @@ pub struct Column {
     pub sql_type: SqlType,
     /// The declared type, including its length, if the value comes directly from a table column.
     pub declared: Option<DeclaredType>,
+    /// Whether a `numeric` is an integer for any data, as a sum of integers is. It never affects evaluation.
+    pub is_integral: bool,
 }
 
 impl Column {
     pub fn new(name: impl Into<String>, sql_type: SqlType) -> Column {
-        Column { name: name.into(), sql_type, declared: None }
+        Column { name: name.into(), sql_type, declared: None, is_integral: false }
     }
 
     /// Returns the equivalent table column type, for protocols that support only those types.

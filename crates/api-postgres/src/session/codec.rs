@@ -124,9 +124,8 @@ impl From<WireColumns> for Vec<Column> {
         let columns = columns.into_iter();
         columns
             .map(|(name, WireType(sql_type), declared)| Column {
-                name,
-                sql_type,
                 declared: declared.map(WireDeclaredType::declared),
+                ..Column::new(name, sql_type)
             })
             .collect()
     }

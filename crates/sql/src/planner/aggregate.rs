@@ -69,13 +69,13 @@ impl<'a> Planner<'a> {
         // Taking the lists out of the scope forbids nesting. An aggregate cannot contain an aggregate or a
         // window function, and window functions cannot contain each other.
         let (windows, functions) = (self.scope().windows.take(), self.scope().table_functions.take());
-        let (slot, sql_type, declared) = if let Some(over) = &call.over {
+        let (slot, result) = if let Some(over) = &call.over {
             let mut windows = windows.ok_or_else(misplaced)?;
-            let (window, sql_type) = self.window(name, call, list, over)?;
+            let (window, result) = self.window(name, call, list, over)?;
             let slot = window.slot;
             windows.push(window);
             self.scope().windows = Some(windows);
-            (slot, sql_type, None)
+            (slot, result)
         } else {
             let mut known = self.scope().aggregates.take().ok_or_else(misplaced)?;
             let (aggregate, result) = self.aggregate(name, call, list)?;
@@ -96,10 +96,10 @@ impl<'a> Planner<'a> {
                     known[known.len() - 1].0
                 });
             (self.scope().aggregates, self.scope().windows) = (Some(known), windows);
-            (slot, result.sql_type, result.declared)
+            (slot, result)
         };
         self.scope().table_functions = functions;
-        Ok(Some(Typed { expr: Expr::Slot(slot), sql_type, declared }))
+        Ok(Some(Typed { expr: Expr::Slot(slot), ..result }))
     }
 
     /// Plans an aggregate and returns it with its result type.
@@ -169,6 +169,8 @@ impl<'a> Planner<'a> {
         }
         let declared =
             given.first().and_then(|value| value.declared).filter(|_| is_min_or_max && !self.is_postgresql());
+        let is_integral =
+            (is_min_or_max || kind == AggregateKind::Sum) && given.iter().all(Typed::has_only_integers);
         let arguments = given
             .into_iter()
             .zip(types)
@@ -181,7 +183,7 @@ impl<'a> Planner<'a> {
         if self.is_postgresql() {
             self.apply_postgres_clauses(&mut aggregate, call, list)?;
         }
-        Ok((aggregate, Typed { expr: Expr::NULL, sql_type, declared }))
+        Ok((aggregate, Typed { declared, is_integral, ..Typed::new(Expr::NULL, sql_type) }))
     }
 
     /// Rejects clauses that do not apply to the aggregate, and sorts DISTINCT values as PostgreSQL does.

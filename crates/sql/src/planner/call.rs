@@ -103,9 +103,11 @@ impl<'a> Planner<'a> {
             ) => Ok(now),
             ("current_date", 0) => Ok(Typed::new(self.convert(now, SqlType::Date)?, SqlType::Date)),
             ("date", 1) => Ok(Typed::new(self.convert(arguments.remove(0), SqlType::Date)?, SqlType::Date)),
-            ("coalesce" | "ifnull" | "nvl", 1..) => self
-                .unify(arguments, "combine")
-                .map(|(all, sql_type)| Typed::new(Expr::Coalesce(all), sql_type)),
+            ("coalesce" | "ifnull" | "nvl", 1..) => {
+                let is_integral = arguments.iter().all(Typed::has_only_integers);
+                let (all, sql_type) = self.unify(arguments, "combine")?;
+                Ok(Typed { is_integral, ..Typed::new(Expr::Coalesce(all), sql_type) })
+            }
             ("nullif", 2) => {
                 let (other, value) = (arguments.remove(1), arguments.remove(0));
                 let value_copy = self.copy(&value)?;

@@ -85,6 +85,7 @@ impl Planner<'_> {
         for (position, field) in fields.iter_mut().enumerate() {
             let Some((to, modifier)) = target(position, field) else { continue };
             let expr = self.assign_cast(field.typed(), to, modifier)?;
+            field.is_integral |= field.sql_type.is_integer();
             (field.slot, field.sql_type, field.declared) = (self.slot(), to, None);
             computed.push((field.slot, expr));
         }

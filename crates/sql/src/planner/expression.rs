@@ -100,7 +100,8 @@ impl<'a> Planner<'a> {
             slot.ok_or_else(|| SqlError::syntax(format!("invalid parameter {name}; use ? or $1, $2, …")))?;
         let sql_type = self.state.parameters[slot].sql_type;
         self.spend(self.context.values.map_or(0, |values| values[slot].steps()))?;
-        Ok(match self.context.values {
+
+        let typed = match self.context.values {
             // The elements of an untyped array may differ in type, as in the JSON array `[1, 2.5]`.
             Some(values)
                 if let (SqlType::Unknown, array @ Datum::Array(_)) = (sql_type, &values[slot])
@@ -121,7 +122,8 @@ impl<'a> Planner<'a> {
                 Typed::new(Expr::Literal(self.cast_literal(values[slot].clone(), sql_type)?), sql_type)
             }
             None => Typed::new(Expr::Slot(slot), sql_type),
-        })
+        };
+        Ok(Typed { is_untyped_parameter: sql_type == SqlType::Unknown && self.is_postgresql(), ..typed })
     }
 
     /// Resolves a name to a column of the innermost scope that has it, or else to a function that needs no
@@ -244,6 +246,10 @@ impl<'a> Planner<'a> {
     /// Coerces the expressions to a common type and returns them with that type. `verb` names the operation
     /// in error messages.
     pub(super) fn unify(&mut self, all: Vec<Typed>, verb: &str) -> Result<(Vec<Expr>, SqlType)> {
+        let known = all.iter().filter(|typed| !typed.is_untyped_parameter).map(|typed| typed.sql_type);
+        let wanted = known.max().unwrap_or_default();
+        let all = all.into_iter().map(|typed| self.adopt_type(typed, wanted)).collect::<Result<Vec<_>>>()?;
+
         let common = resolve_unknown(self.common_type(all.iter().map(|typed| typed.sql_type), verb)?);
         let exprs = all.into_iter().map(|typed| self.convert(typed, common));
         Ok((exprs.collect::<Result<_>>()?, common))
@@ -277,13 +283,14 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn subquery_value(&mut self, usage: SubqueryUse, query: &'a ast::Query) -> Result<Typed> {
-        let (node, Typed { expr, sql_type, .. }) = self.column_query(query)?;
+        let (node, Typed { expr, sql_type, is_integral, .. }) = self.column_query(query)?;
         if usage == SubqueryUse::Array && sql_type.element().is_some() {
             return Err(SqlError::unsupported("an array of arrays"));
         }
         let sql_type = if self.is_postgresql() { resolve_unknown(sql_type) } else { sql_type };
         let sql_type = if usage == SubqueryUse::Array { sql_type.array() } else { sql_type };
-        Ok(Typed::new(Expr::Subquery(usage, self.subquery(node, Some(expr))?), sql_type))
+        let value = Expr::Subquery(usage, self.subquery(node, Some(expr))?);
+        Ok(Typed { is_integral, ..Typed::new(value, sql_type) })
     }
 }
 

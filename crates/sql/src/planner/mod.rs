@@ -237,6 +237,7 @@ struct Field {
     slot: Slot,
     sql_type: SqlType,
     declared: Option<DeclaredType>,
+    is_integral: bool,
     /// Whether a merged USING column hides this one, so that only a qualified name finds it.
     is_replaced: bool,
     whole_row: postgres::WholeRow,
@@ -245,15 +246,33 @@ struct Field {
 impl Field {
     fn new(name: String, slot: Slot, sql_type: SqlType) -> Field {
         let whole_row = postgres::WholeRow::Record;
-        Field { table: String::new(), name, slot, sql_type, declared: None, is_replaced: false, whole_row }
+        Field {
+            table: String::new(),
+            name,
+            slot,
+            sql_type,
+            declared: None,
+            is_integral: false,
+            is_replaced: false,
+            whole_row,
+        }
     }
 
     fn typed(&self) -> Typed {
-        Typed { expr: Expr::Slot(self.slot), sql_type: self.sql_type, declared: self.declared }
+        Typed {
+            declared: self.declared,
+            is_integral: self.is_integral,
+            ..Typed::new(Expr::Slot(self.slot), self.sql_type)
+        }
     }
 
     fn column(&self) -> Column {
-        Column { name: self.name.clone(), sql_type: resolve_unknown(self.sql_type), declared: self.declared }
+        Column {
+            name: self.name.clone(),
+            sql_type: resolve_unknown(self.sql_type),
+            declared: self.declared,
+            is_integral: self.is_integral,
+        }
     }
 }
 
@@ -271,11 +290,22 @@ struct Typed {
     sql_type: SqlType,
     /// See [`Column::declared`].
     declared: Option<DeclaredType>,
+    /// See [`Column::is_integral`].
+    is_integral: bool,
+    /// Whether [`Planner::adopt_type`] applies.
+    is_untyped_parameter: bool,
 }
 
 impl Typed {
     fn new(expr: Expr, sql_type: SqlType) -> Typed {
-        Typed { expr, sql_type, declared: None }
+        Typed { expr, sql_type, declared: None, is_integral: false, is_untyped_parameter: false }
+    }
+
+    /// Returns whether every possible value is an integer or NULL.
+    fn has_only_integers(&self) -> bool {
+        self.is_integral
+            || self.sql_type.is_integer()
+            || self.sql_type == SqlType::Unknown && self.expr == Expr::NULL
     }
 
     fn literal(datum: impl Into<Datum>) -> Typed {

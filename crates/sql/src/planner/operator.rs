@@ -166,6 +166,9 @@ impl<'a> Planner<'a> {
                 self.name_parameter(other, &field.name.clone());
             }
         }
+
+        let left = self.adopt_type(left, right.sql_type)?;
+        let right = self.adopt_type(right, left.sql_type)?;
         let common = self.comparison_type(left.sql_type, right.sql_type)?;
         Ok(Box::new([self.convert(left, common)?, self.convert(right, common)?]))
     }
@@ -331,10 +334,12 @@ impl<'a> Planner<'a> {
             _ => self.expr(array)?,
         };
         let value = self.expr(value)?;
+        let array = self.adopt_type(array, value.sql_type.array())?;
         let element =
             array.sql_type.element().or((array.sql_type == SqlType::Unknown).then_some(SqlType::Unknown));
         let element =
             element.ok_or_else(|| type_error(format!("expected an array, found {}", array.sql_type)))?;
+        let value = self.adopt_type(value, element)?;
         let common = self.comparison_type(value.sql_type, element)?;
         Ok(Expr::Any(op, Box::new([self.convert(value, common)?, self.convert(array, common.array())?])))
     }
@@ -377,6 +382,8 @@ impl<'a> Planner<'a> {
     /// Builds a CASE expression. An extra element in `values` is the ELSE result, which defaults to NULL.
     pub(super) fn build_case(&mut self, conditions: Vec<Expr>, mut values: Vec<Typed>) -> Result<Typed> {
         values.resize(conditions.len() + 1, Typed::literal(Datum::Null));
+        let is_integral = values.iter().all(Typed::has_only_integers);
+
         // Among types that convert to each other, PostgreSQL prefers that of the ELSE result.
         let rotation = usize::from(self.is_postgresql());
         values.rotate_right(rotation);
@@ -386,7 +393,7 @@ impl<'a> Planner<'a> {
         let mut parts: Vec<Expr> =
             conditions.into_iter().zip(&mut values).flat_map(<[Expr; 2]>::from).collect();
         parts.extend(values);
-        Ok(Typed::new(Expr::Case(parts), sql_type))
+        Ok(Typed { is_integral, ..Typed::new(Expr::Case(parts), sql_type) })
     }
 
     fn cast(&mut self, mut operand: Typed, to: &ast::DataType) -> Result<Typed> {

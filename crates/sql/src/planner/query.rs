@@ -246,9 +246,10 @@ impl<'a> Planner<'a> {
         self.count_joins(1)?;
         let mut fields = Vec::new();
         for (column, first) in operands[0].fields.iter().enumerate() {
-            let types = operands.iter().filter_map(|operand| Some(operand.fields.get(column)?.sql_type));
-            let slot = self.slot();
-            fields.push(Field::new(first.name.clone(), slot, self.common_type(types, "combine")?));
+            let sources = || operands.iter().filter_map(|operand| operand.fields.get(column));
+            let sql_type = self.common_type(sources().map(|source| source.sql_type), "combine")?;
+            let is_integral = sources().all(|source| source.typed().has_only_integers());
+            fields.push(Field { is_integral, ..Field::new(first.name.clone(), self.slot(), sql_type) });
         }
         let inputs =
             operands.into_iter().map(|operand| self.aligned(operand, &fields)).collect::<Result<Vec<_>>>()?;

@@ -98,10 +98,11 @@ impl<'a> Planner<'a> {
             self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
         }
         // In INSERT … SELECT, an untyped value takes the type of its target column.
-        for ((_, typed), target) in
-            columns.iter_mut().zip(target_types).filter(|((_, typed), _)| typed.sql_type == SqlType::Unknown)
-        {
-            *typed = Typed::new(self.convert(typed.clone(), *target)?, *target);
+        for ((_, typed), target) in columns.iter_mut().zip(target_types) {
+            *typed = self.adopt_type(typed.clone(), *target)?;
+            if typed.sql_type == SqlType::Unknown {
+                *typed = Typed::new(self.convert(typed.clone(), *target)?, *target);
+            }
         }
         self.scope().aliases = columns.clone();
         let order = self.result_order(order)?;
@@ -285,7 +286,7 @@ impl<'a> Planner<'a> {
         node = join_table_functions(node, functions);
         let (written, mut computed, mut fields) = (node.written(), Vec::new(), Vec::new());
         let mut selected = Slots::new();
-        for (name, Typed { expr, sql_type, declared }) in columns {
+        for (name, Typed { expr, sql_type, declared, is_integral, .. }) in columns {
             // Slots of an enclosing query must be copied, because an outer join may overwrite output slots
             // with NULL. So must a repeated column, because a grouping set may omit one of the two.
             let slot = match expr {
@@ -299,7 +300,7 @@ impl<'a> Planner<'a> {
                     computed[computed.len() - 1].0
                 }
             };
-            fields.push(Field { declared, ..Field::new(name, slot, sql_type) });
+            fields.push(Field { declared, is_integral, ..Field::new(name, slot, sql_type) });
         }
         for key in order.iter_mut().map(|key| &mut key.expr).chain(distinct.iter_mut().flatten()) {
             replace(key, &computed, &self.state.budget)?;

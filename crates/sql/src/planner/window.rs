@@ -23,18 +23,19 @@ impl<'a> Planner<'a> {
         call: &'a ast::Function,
         list: &'a ast::FunctionArgumentList,
         over: &'a ast::WindowType,
-    ) -> Result<(Window, SqlType)> {
+    ) -> Result<(Window, Typed)> {
         self.count_joins(1)?;
         let is_plain = list.clauses.is_empty() && list.duplicate_treatment.is_none();
-        let (function, arguments, sql_type) = if aggregate_kind(name).is_some() {
+        let (function, arguments, result) = if aggregate_kind(name).is_some() {
             let (aggregate, result) = self.aggregate(name, call, list)?;
             if aggregate.is_distinct {
                 return Err(SqlError::unsupported("DISTINCT in a window function"));
             }
-            (WindowFunction::Aggregate(aggregate), Vec::new(), result.sql_type)
+            (WindowFunction::Aggregate(aggregate), Vec::new(), Typed { declared: None, ..result })
         } else if is_plain && call.filter.is_none() && call.within_group.is_empty() {
             let given = self.exprs(arguments(&list.args)?)?;
-            self.window_function(name, given)?
+            let (function, arguments, sql_type) = self.window_function(name, given)?;
+            (function, arguments, Typed::new(Expr::NULL, sql_type))
         } else {
             return Err(SqlError::unsupported(format_args!("this form of {}", name.to_uppercase())));
         };
@@ -50,7 +51,7 @@ impl<'a> Planner<'a> {
             None => WindowFrame::default(),
         };
         let slot = self.slot();
-        Ok((Window { slot, function, arguments, partition, order, frame }, sql_type))
+        Ok((Window { slot, function, arguments, partition, order, frame }, result))
     }
 
     fn window_function(

@@ -6,7 +6,7 @@ use crate::{
     expression::Expr,
     functions::Pattern,
     planner::{Planner, Typed, operator::arithmetic_op},
-    postgres::{self, Resolved},
+    postgres::{self, Resolved, datetime::Unit},
 };
 use sqlparser::ast::{self, AccessExpr, Expr as E, Subscript};
 use std::sync::Arc;
@@ -91,7 +91,9 @@ impl<'a> Planner<'a> {
     fn invoke_operator(&mut self, name: &str, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
         let is_integer = |pattern: &Pattern| matches!(pattern, Pattern::Type(own) if own.is_integer());
         let op = arithmetic_op(name).filter(|_| function.parameters.iter().all(is_integer));
-        let mut typed = self.invoke(function, arguments)?;
+        let is_integral = returns_integers(name, &arguments);
+
+        let mut typed = Typed { is_integral, ..self.invoke(function, arguments)? };
         if let (Some(op), [left, right]) = (op, typed.expr.operands_mut()) {
             let sides = [left, right].map(|side| std::mem::replace(side, Expr::NULL));
             typed.expr = Expr::Integer(op, typed.sql_type, Box::new(sides));
@@ -173,6 +175,16 @@ impl<'a> Planner<'a> {
         let Some(index) = index else { return Ok(self.constant(i64::from(default))) };
         let index = self.expr(index)?;
         Ok(Typed::new(self.assign_cast(index, SqlType::Integer, None)?, SqlType::Integer))
+    }
+}
+
+/// Returns whether a call's result is [integral](crate::Column::is_integral).
+fn returns_integers(name: &str, arguments: &[Typed]) -> bool {
+    match (name, arguments) {
+        ("+" | "-" | "*" | "%" | "abs", _) => arguments.iter().all(Typed::has_only_integers),
+        ("extract", [Typed { expr: Expr::Literal(field), .. }, _]) => Unit::named(field.as_str())
+            .is_ok_and(|unit| !matches!(unit, Unit::Millisecond | Unit::Second | Unit::Julian | Unit::Epoch)),
+        _ => false,
     }
 }
 

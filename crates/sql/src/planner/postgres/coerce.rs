@@ -21,6 +21,7 @@ impl<'a> Planner<'a> {
         if !self.is_postgresql() {
             return self.convert(typed, to);
         }
+        let typed = self.adopt_type(typed, to)?;
         let typed = if to.is_string() { self.displayed(typed)? } else { typed };
         let (from, zone) = (self.infer_parameter(&typed, to), self.context.time_zone);
         let Some(function) = postgres::cast_function(from, to, context, zone)? else { return Ok(typed.expr) };

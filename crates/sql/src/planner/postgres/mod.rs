@@ -8,6 +8,7 @@ mod column_name;
 mod composite;
 mod datetime;
 mod operator;
+mod parameter;
 
 pub(super) use column_name::column_name;
 pub(super) use composite::WholeRow;

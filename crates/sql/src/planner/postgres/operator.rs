@@ -132,7 +132,13 @@ impl<'a> Planner<'a> {
     /// Plans `value IN (list)`. If several items read no column, they are first converted to the type that
     /// they have in common with `value`. Each item is then compared as if by `=`.
     fn postgres_in_list(&mut self, value: &'a E, list: &'a [E]) -> Result<Expr> {
-        let (value, items, parameters) = (self.expr(value)?, self.exprs(list)?, self.state.parameters.len());
+        let value = self.expr(value)?;
+        let items = self.exprs(list)?.into_iter().map(|item| self.adopt_type(item, value.sql_type));
+        let items = items.collect::<Result<Vec<_>>>()?;
+        let value =
+            self.adopt_type(value, items.iter().map(|item| item.sql_type).max().unwrap_or_default())?;
+
+        let parameters = self.state.parameters.len();
         let is_constant = |item: &Typed| item.expr.slots().last().is_none_or(|slot| *slot < parameters);
         let constants = || items.iter().filter(|item| is_constant(item));
         let common = postgres::common_type([&value].into_iter().chain(constants()).map(|it| it.sql_type));
