@@ -316,7 +316,7 @@ impl Registry {
         if let Some(reason) =
             tollgate_procedures::sql::constraints::broken_by_change(&self.declared, &catalog)
         {
-            return Err(RegistryError::Constraint { schema: name.to_string(), reason });
+            return Err(RegistryError::Constraint { schema: name.to_string(), reason: reason.message });
         }
         let mut tables = catalog.tables[usize::from(first)..].iter();
         if let Some(table) = tables.find(|table| table.is_internal()) {
