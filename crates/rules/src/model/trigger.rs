@@ -82,7 +82,8 @@ pub enum SchemaFormat {
     Protobuf,
 }
 
-/// Path prefixes that the server reserves.
+/// Path prefixes that policies cannot use. Packs compile without a server, so the list cannot come from the
+/// HTTP routes. Instead, the route table rejects a route outside these prefixes.
 const SERVER_PATHS: &[&str] = &[
     "/api/v1/session",
     "/api/v1/users",
