@@ -8,11 +8,12 @@ use crate::{
         timestamp::{MICROS_PER_DAY, parse_iso8601},
     },
 };
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// A PostgreSQL type whose values are a subset of those of a storage [`Type`]. The time types hold the
 /// declared number of fractional digits, from 0 to 6.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refinement {
     /// The scale is at most [`DECIMAL_SCALE`].
     Numeric {
@@ -35,7 +36,7 @@ pub enum Refinement {
 
 /// The complete type of a column. It is displayed as DDL that means the same in both dialects if it has a
 /// refinement.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeclaredType {
     pub storage: Type,
     pub refinement: Option<Refinement>,

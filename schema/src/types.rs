@@ -1,9 +1,10 @@
 //! The SQL column types: those of VoltDB, plus BOOLEAN and UUID.
 
+use serde::{Deserialize, Serialize};
 use std::fmt;
 
 /// The type of a column or of a procedure parameter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Type {
     TinyInt,
     SmallInt,

@@ -45,7 +45,7 @@ use tollgate_node::{
     runtime::executors::LocalCopy,
 };
 use tollgate_registry::Registry;
-use tollgate_sys::{clock, memory_pool::Reservation};
+use tollgate_sys::clock;
 
 /// Connections that have been idle for this long are not reused, because the leader may be about to close
 /// them.
@@ -106,18 +106,6 @@ fn unroutable(no_route: NoRoute) -> ApiError {
     match no_route {
         NoRoute::Stopping => AdmissionError::Stopping.into(),
         _ => ApiError::unavailable("no_leader", no_route.to_string()),
-    }
-}
-
-/// A complete response body, and the request memory that it occupies.
-struct Buffered {
-    bytes: Bytes,
-    _memory: Reservation,
-}
-
-impl AsRef<[u8]> for Buffered {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
@@ -322,9 +310,7 @@ impl Relay {
         let length = body.size_hint().exact().filter(|&length| length <= limits::FORWARDED_BYTES_MAX as u64);
         let body = match length.and_then(|length| self.context.memory_pool.try_reserve(length as usize).ok())
         {
-            Some(_memory) => {
-                Bytes::from_owner(Buffered { bytes: body.collect().await.ok()?.to_bytes(), _memory }).into()
-            }
+            Some(memory) => memory.attach(body.collect().await.ok()?.to_bytes()).into(),
             None => Body::new(body),
         };
         Some(Response::from_parts(head, body))

@@ -11,7 +11,7 @@ use crate::{
 use bytes::{Bytes, BytesMut};
 use std::{io, sync::Arc};
 use tokio::{
-    sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch},
+    sync::{Semaphore, mpsc, watch},
     task::JoinHandle,
     time::timeout,
 };
@@ -30,7 +30,7 @@ use tollgate_schema::codec::{
     frame::{self, Frame},
     status::Status,
 };
-use tollgate_sys::memory_pool::Reservation;
+use tollgate_sys::memory_pool::attach_guard;
 
 /// The cluster routing state of one connection.
 pub(crate) struct Relay {
@@ -46,19 +46,6 @@ pub(crate) struct Relay {
 
 /// A call for the leader, and its frame.
 type RemoteCall<'a> = (Invocation<'a>, &'a [u8]);
-
-/// Forwarded frames, which count against the window and the memory pool until all their calls complete.
-struct Retained {
-    frames: Vec<u8>,
-    _window: OwnedSemaphorePermit,
-    _memory: Reservation,
-}
-
-impl AsRef<[u8]> for Retained {
-    fn as_ref(&self) -> &[u8] {
-        &self.frames
-    }
-}
 
 impl Relay {
     /// Returns `None` outside a cluster.
@@ -120,9 +107,9 @@ impl Relay {
         let length: usize = remote.iter().map(|(_, frame)| frame.len()).sum();
         let bytes = length + remote.len() * size_of::<ForwardedCall>();
         let window = self.window.clone().acquire_many_owned(bytes.min(limits::FORWARDED_BYTES_MAX) as u32);
-        let _window = window.await.expect("the window is never closed");
-        let mut _memory = self.context.memory_pool.reservation();
-        _memory.resize(bytes).await.map_err(|error| error.to_string())?;
+        let permit = window.await.expect("the window is never closed");
+        let mut memory = self.context.memory_pool.reservation();
+        memory.resize(bytes).await.map_err(|error| error.to_string())?;
         let (registry, mut frames) = (self.context.router.registry(), Vec::with_capacity(length));
         let mut calls = Vec::with_capacity(remote.len());
         for run in remote.chunk_by(|a, b| a.0.name == b.0.name) {
@@ -143,7 +130,9 @@ impl Relay {
                 });
             }
         }
-        let frames = Bytes::from_owner(Retained { frames, _window, _memory });
+
+        // The frames count against the window and the memory pool until all their calls complete.
+        let frames = attach_guard(frames.into(), (permit, memory));
         let mut rest = frames.clone();
         calls.iter_mut().zip(remote).for_each(|(call, (_, frame))| call.frame = rest.split_to(frame.len()));
         let (queue, _) = self.forwarder.get_or_insert_with(|| {

@@ -1,6 +1,7 @@
 //! Expression types, result columns and result sets.
 
 use crate::Datum;
+use serde::{Deserialize, Serialize};
 use std::fmt;
 use tollgate_schema::{
     codec::RowWriter,
@@ -10,7 +11,7 @@ use tollgate_schema::{
 };
 
 /// The type of an expression. Numeric types are declared in widening order.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum SqlType {
     /// The type of NULL, a string literal or a parameter before it is inferred from context.
     #[default]
@@ -52,7 +53,14 @@ pub enum SqlType {
     /// An integer array with zero-based subscripts, like PostgreSQL's `int2vector`.
     Vector,
     /// A one-dimensional array. Create it with [`SqlType::array`].
-    Array(&'static SqlType),
+    Array(#[serde(deserialize_with = "deserialize_element")] &'static SqlType),
+}
+
+fn deserialize_element<'de, D: serde::Deserializer<'de>>(from: D) -> Result<&'static SqlType, D::Error> {
+    match SqlType::deserialize(from)?.array() {
+        SqlType::Array(element) => Ok(element),
+        other => Err(serde::de::Error::custom(format!("{other:?} has no array type"))),
+    }
 }
 
 impl SqlType {
@@ -234,7 +242,7 @@ impl fmt::Display for SqlType {
 }
 
 /// A result column.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Column {
     pub name: String,
     /// Never `Unknown`.

@@ -214,16 +214,7 @@ impl Reservation {
 
     /// Keeps the reservation until the last clone or slice of the returned bytes is dropped.
     pub fn attach(self, bytes: Bytes) -> Bytes {
-        struct Owner {
-            bytes: Bytes,
-            _memory: Reservation,
-        }
-        impl AsRef<[u8]> for Owner {
-            fn as_ref(&self) -> &[u8] {
-                &self.bytes
-            }
-        }
-        Bytes::from_owner(Owner { bytes, _memory: self })
+        attach_guard(bytes, self)
     }
 
     /// Sets the reserved size even beyond the capacity. Use it for memory that is already allocated and
@@ -255,6 +246,22 @@ impl Reservation {
         self.bytes = needed;
         Ok(())
     }
+}
+
+/// Keeps `guard` until the last clone or slice of the returned bytes is dropped.
+pub fn attach_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
+    struct Owner<G> {
+        bytes: Bytes,
+        _guard: G,
+    }
+
+    impl<G> AsRef<[u8]> for Owner<G> {
+        fn as_ref(&self) -> &[u8] {
+            &self.bytes
+        }
+    }
+
+    Bytes::from_owner(Owner { bytes, _guard: guard })
 }
 
 impl Drop for Reservation {

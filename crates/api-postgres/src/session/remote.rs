@@ -3,9 +3,9 @@
 //! the session to support cancel requests and `pg_stat_activity`.
 
 use super::{
-    Session,
-    codec::{self, WireColumns, WireType},
+    Session, codec,
     engine::{Arguments, Mode, Output},
+    entries,
 };
 use crate::{
     PostgresContext,
@@ -36,7 +36,7 @@ use tollgate_node::{
 };
 use tollgate_schema::codec::Cursor;
 use tollgate_services::sql::{Batch, BatchMode, BatchStatement, Description, StatementResult, Trial};
-use tollgate_sql::{Datum, ResultSet};
+use tollgate_sql::{Column, Datum, ResultSet, SqlType};
 use tollgate_sys::{clock, memory_pool::Reservation};
 
 /// The message type of a [`Statement`] or a [`Reply`].
@@ -54,34 +54,29 @@ struct Statement {
     mode: Mode,
     sql: Sql,
     /// The parameter types.
-    types: Vec<WireType>,
+    types: Vec<SqlType>,
     key: CancelKey,
     database: String,
     settings: Vec<(String, String)>,
     is_in_transaction: bool,
     is_read_only: bool,
-    batch: Option<WireBatch>,
+    batch: Option<BatchHeader>,
 }
 
 /// A [`Batch`] without its chunks, which follow the parameters.
 #[derive(Serialize, Deserialize)]
-struct WireBatch {
+struct BatchHeader {
     mode: BatchMode,
-    /// The text, parameter types and column types of each statement.
-    statements: Vec<(String, [Vec<WireType>; 2])>,
+    statements: Vec<BatchStatement>,
     chunks: usize,
     trial: Option<Trial>,
 }
 
-impl WireBatch {
-    fn new(batch: &Batch) -> WireBatch {
-        let statements = batch.statements.iter().map(|it| {
-            let types = [&it.parameter_types, &it.column_types];
-            (it.text.clone(), types.map(|types| types.iter().copied().map(WireType).collect()))
-        });
-        WireBatch {
+impl BatchHeader {
+    fn new(batch: &Batch) -> BatchHeader {
+        BatchHeader {
             mode: batch.mode,
-            statements: statements.collect(),
+            statements: batch.statements.clone(),
             chunks: batch.chunks.len(),
             trial: batch.trial,
         }
@@ -102,19 +97,18 @@ impl WireBatch {
                 Ok(chunks)
             });
         }
-        let statements = self.statements.into_iter().map(|(text, types)| {
-            let [parameter_types, column_types] = types.map(|types| types.iter().map(|it| it.0).collect());
-            BatchStatement { text, parameter_types, column_types }
-        });
-        let (mode, trial, decode) = (self.mode, self.trial, super::entries::decode);
-        Ok(chunks
-            .map(|chunks| Arc::new(Batch { mode, statements: statements.collect(), chunks, decode, trial })))
+
+        let BatchHeader { mode, statements, trial, .. } = self;
+        Ok(chunks.map(|chunks| Arc::new(Batch { mode, statements, chunks, decode: entries::decode, trial })))
     }
 }
 
 #[derive(Serialize, Deserialize)]
 enum Reply {
-    Description(Vec<WireType>, Option<WireColumns>),
+    Description {
+        parameters: Vec<SqlType>,
+        columns: Option<Vec<Column>>,
+    },
     /// The rows of all results follow.
     Answers(Vec<ResultHeader>),
     Error(Error),
@@ -125,9 +119,9 @@ enum Reply {
 
 #[derive(Serialize, Deserialize)]
 enum ResultHeader {
-    Rows(WireColumns, usize),
+    Rows(Vec<Column>, usize),
     /// The rows of a transaction that has committed writes.
-    Returned(WireColumns, usize),
+    Returned(Vec<Column>, usize),
     Change(u64),
     /// A schema change and its warnings.
     SchemaChange(Vec<String>),
@@ -150,13 +144,13 @@ impl Session {
             request: ticket.request(),
             mode,
             sql: sql.clone(),
-            types: arguments.types.iter().copied().map(WireType).collect(),
+            types: arguments.types.clone(),
             key: self.registration.key,
             database: self.database.clone(),
             settings: self.settings.overrides(),
             is_in_transaction: self.transaction.is_open(),
             is_read_only: arguments.is_read_only,
-            batch: arguments.batch.as_deref().map(WireBatch::new),
+            batch: arguments.batch.as_deref().map(BatchHeader::new),
         };
         loop {
             let Remote(mut link, upstream) = self.connect(cluster, &ticket).await?;
@@ -222,14 +216,10 @@ impl Session {
         Ok(Some(match reply {
             Reply::ChannelClosed => return Ok(None),
             Reply::Error(error) => Err(error),
-            Reply::Description(types, columns) => {
-                let (parameters, columns) =
-                    (types.into_iter().map(|it| it.0).collect(), columns.map(Vec::from));
-                Ok(Output {
-                    description: Description { parameters, columns, ..Description::default() },
-                    results: Vec::new(),
-                })
-            }
+            Reply::Description { parameters, columns } => Ok(Output {
+                description: Description { parameters, columns, ..Description::default() },
+                results: Vec::new(),
+            }),
             Reply::Answers(headers) => self
                 .receive_results(
                     link,
@@ -268,7 +258,7 @@ impl Session {
     async fn receive_rows(
         &self,
         link: &mut Link,
-        columns: WireColumns,
+        columns: Vec<Column>,
         count: usize,
         is_write: bool,
     ) -> io::Result<Result<StatementResult>> {
@@ -285,7 +275,7 @@ impl Session {
         }
         Ok(match result {
             Ok((rows, memory)) => Ok(StatementResult::Rows {
-                rows: ResultSet { columns: columns.into(), rows },
+                rows: ResultSet { columns, rows },
                 age: Duration::ZERO,
                 is_write,
                 memory,
@@ -330,7 +320,6 @@ impl Session {
                 batch,
                 ..
             } = statement;
-            let types = types.into_iter().map(|it| it.0).collect();
             let values = receive_values(&mut session.link, &mut values_memory).await?;
             let batch = match batch {
                 Some(batch) => {
@@ -363,9 +352,9 @@ impl Session {
 async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>) -> io::Result<()> {
     let header = |result: &StatementResult| match result {
         StatementResult::Rows { rows, is_write: true, .. } => {
-            ResultHeader::Returned(rows.columns[..].into(), rows.rows.len())
+            ResultHeader::Returned(rows.columns.clone(), rows.rows.len())
         }
-        StatementResult::Rows { rows, .. } => ResultHeader::Rows(rows.columns[..].into(), rows.rows.len()),
+        StatementResult::Rows { rows, .. } => ResultHeader::Rows(rows.columns.clone(), rows.rows.len()),
         StatementResult::Change { rows } => ResultHeader::Change(*rows),
         StatementResult::SchemaChange { warnings } => ResultHeader::SchemaChange(warnings.clone()),
     };
@@ -373,8 +362,8 @@ async fn send_reply(link: &mut Link, mode: Mode, outcome: Option<Result<Output>>
         (None, _) => write_json(link, &Reply::ChannelClosed)?,
         (Some(Err(error)), _) => write_json(link, &Reply::Error(error))?,
         (Some(Ok(Output { description, .. })), Mode::Describe) => {
-            let types = description.parameters.into_iter().map(WireType).collect();
-            write_json(link, &Reply::Description(types, description.columns.as_deref().map(Into::into)))?;
+            let Description { parameters, columns, .. } = description;
+            write_json(link, &Reply::Description { parameters, columns })?;
         }
         (Some(Ok(Output { mut results, .. })), Mode::Run) => {
             write_json(link, &Reply::Answers(results.iter().map(header).collect()))?;

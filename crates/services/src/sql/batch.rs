@@ -54,6 +54,7 @@ pub enum BatchMode {
 }
 
 /// A prepared query, INSERT, UPSERT, UPDATE, DELETE or TRUNCATE.
+#[derive(Clone, Serialize, Deserialize)]
 pub struct BatchStatement {
     pub text: String,
     pub parameter_types: Vec<SqlType>,
