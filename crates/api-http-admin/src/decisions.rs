@@ -26,7 +26,7 @@ use tollgate_node::{calls::system::SystemCalls, security::Caller};
 use tollgate_procedures::transaction::Outcome;
 use tollgate_registry::Registry;
 use tollgate_rules::{
-    Policy, decision_id, masking,
+    Policy, decision_id,
     model::{DecisionId, iso},
     parse_id,
     runtime::stored_decision::StoredDecision,

@@ -1,7 +1,7 @@
 //! The HTTP API's representation of decisions, explanations, entity histories and reviews.
 //!
-//! [`super::masking`] finds personal values by their serialized field names, so review it when you add or
-//! rename a field. It replaces those values with strings, which the field's type must be able to hold.
+//! [`tollgate_rules::masking`] finds personal values by their serialized field names, so review it when you
+//! add or rename a field. It replaces those values with strings, which the field's type must be able to hold.
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Number, Value};
