@@ -46,7 +46,7 @@ fn connect(node: &Node) -> Connection {
 }
 
 fn snapshot(node: &Node) {
-    node.take_snapshot().expect("the snapshot is requested").expect("the snapshot succeeds");
+    node.take_snapshot().expect("the snapshot succeeds");
 }
 
 /// Inserts into the replicated table, which requires a multi-partition transaction.

@@ -71,7 +71,7 @@ impl Server {
     }
 
     fn snapshot(&self) {
-        self.node.take_snapshot().expect("the snapshot is requested").expect("the snapshot succeeds");
+        self.node.take_snapshot().expect("the snapshot succeeds");
     }
 
     fn stop(self) {

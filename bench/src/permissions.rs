@@ -12,8 +12,8 @@ pub(crate) fn run(samples: &mut Samples) -> anyhow::Result<()> {
     let procedure =
         registry.get(registry.find("ValidateEntry").context("procedure ValidateEntry not found")?);
     for grants in ["ALLPROC", "call:ProcessExit call:RechargeCard call:ValidateEntry"] {
-        let parsed = grants.split(' ').map(str::parse).collect::<Result<Vec<_>, String>>();
-        let privileges = Privileges::new(Vec::new(), parsed.map_err(anyhow::Error::msg)?);
+        let parsed = grants.split(' ').map(str::parse).collect::<Result<Vec<_>, _>>();
+        let privileges = Privileges::new(Vec::new(), parsed?);
         let start_ns = clock::now_ns();
         let allowed = (0..CHECKS)
             .filter(|_| black_box(&privileges).may_call(registry.catalog(), black_box(procedure)))

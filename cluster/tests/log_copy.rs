@@ -44,7 +44,7 @@ fn copy(files: &LogFiles) -> Vec<Bytes> {
 }
 
 /// Returns the entry payloads in the copied segments.
-fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, String> {
+fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, log::CopiedLogError> {
     let (mut log, mut found) = (CopiedLog::default(), Vec::new());
     for segment in segments {
         log.read(segment, &mut |_, parts| {

@@ -3,9 +3,10 @@
 use crate::{Abort, MultiTx, parameter::Parameter};
 use std::sync::Arc;
 use tollgate_schema::{types::Type, value::Value};
+use tollgate_sql::SqlError;
 
-/// Resolves a name to a callee, or returns an error message.
-pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, String>;
+/// Resolves a name to a callee.
+pub type Resolver<'a> = &'a dyn Fn(&str) -> Result<Arc<dyn Callee>, SqlError>;
 
 /// Code that a procedure can call, and that returns one row.
 pub trait Callee: Send + Sync {

@@ -12,7 +12,7 @@
 
 use crate::{
     abort::Abort,
-    parameter::{Parameter, ParameterError, value_of},
+    parameter::{Parameter, ParameterError, ValueError, value_of},
     procedure::{Code, Kind, Procedure},
     results::Results,
     transaction::{MultiTx, Tx},
@@ -194,7 +194,7 @@ impl DefaultProcedure {
             let error = |reason| ParameterError::value(&column.name.to_ascii_lowercase(), position, reason);
             if raw == RawParam::Omitted {
                 if !may_be_omitted(def, number, position, self.action) {
-                    return Err(error("is missing".to_string()).into());
+                    return Err(error(ValueError::Missing).into());
                 }
                 if self.action == Action::Update {
                     input.values.push(input.values[number].clone());

@@ -10,7 +10,10 @@ use std::sync::{
 
 /// A transaction's working memory reservation. Call it with a size in bytes to resize it, and drop it to
 /// release the memory. An error means that the transaction must abort.
-pub type MemoryReservation = Box<dyn FnMut(usize) -> Result<(), String>>;
+pub type MemoryReservation = Box<dyn FnMut(usize) -> Result<(), ReservationError>>;
+
+/// The error of the server's memory pool, on which the deterministic core does not depend.
+pub type ReservationError = Box<dyn std::error::Error>;
 
 type MemorySource = Box<dyn Fn() -> MemoryReservation + Send + Sync>;
 

@@ -1,6 +1,6 @@
 //! Converts between JSON and SQL values without losing numeric precision.
 
-use crate::parameter::CSV_NULL;
+use crate::parameter::{CSV_NULL, ValueError};
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
@@ -43,17 +43,18 @@ impl<'a> Visitor<'a> for Members<'a> {
 }
 
 /// Parses a JSON null, string or number, inferring its SQL type. `target` names the expected type in errors.
-pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, String> {
+pub fn infer_value(text: &str, target: impl fmt::Display) -> Result<Value, ValueError> {
     Ok(match text.as_bytes().first() {
         Some(b'n') => Value::Null,
-        Some(b'"') => match serde_json::from_str::<String>(text).map_err(|error| error.to_string())? {
+        Some(b'"') => match serde_json::from_str::<String>(text)? {
             text if text == CSV_NULL => Value::Null,
             text => Value::Varchar(text),
         },
-        Some(b'[') => return Err(format!("expected {target}, found an array")),
-        Some(b'{') => return Err(format!("expected {target}, found an object")),
-        Some(b't' | b'f') => return Err(format!("expected {target}, found {text}")),
-        _ => number::parse_value(text).ok_or_else(|| format!("{text:.40} is out of range for {target}"))?,
+        Some(b'[') => return Err(ValueError::Invalid(format!("expected {target}, found an array"))),
+        Some(b'{') => return Err(ValueError::Invalid(format!("expected {target}, found an object"))),
+        Some(b't' | b'f') => return Err(ValueError::Invalid(format!("expected {target}, found {text}"))),
+        _ => number::parse_value(text)
+            .ok_or_else(|| ValueError::Invalid(format!("{text:.40} is out of range for {target}")))?,
     })
 }
 
@@ -71,19 +72,21 @@ pub fn plain_text(text: &str, declared: Type) -> Option<&str> {
 /// # Errors
 ///
 /// Fails if the value has an incompatible type, is out of range or is too long.
-pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
+pub fn value_of(text: &str, declared: Type) -> Result<Value, ValueError> {
     // VoltDB has no boolean type and uses TINYINT instead.
     if let (Type::Boolean | Type::TinyInt, "true" | "false") = (declared, text) {
         return Ok(Value::from(text == "true"));
     }
     if let Some(number) = exact_number(text, declared) {
-        return convert(&number, declared).map_err(|error| error.to_string());
+        return convert(&number, declared).map_err(ValueError::from);
     }
 
     let value = infer_value(text, declared)?;
     let value = match (declared, value) {
         (Type::Varchar { .. }, number @ (Value::BigInt(_) | Value::Decimal(_) | Value::Float(_))) => {
-            return Err(format!("expected {declared}, found the number {number}; put it in quotes"));
+            return Err(ValueError::Invalid(format!(
+                "expected {declared}, found the number {number}; put it in quotes"
+            )));
         }
         (_, value) => value,
     };
@@ -94,9 +97,9 @@ pub fn value_of(text: &str, declared: Type) -> Result<Value, String> {
     };
     if let (Value::Varchar(text), Type::Varchar { max, in_bytes }) = (&value, target) {
         // Avoid `convert`, which would copy the string again.
-        return check_text_length(text, max, in_bytes).map(|()| value).map_err(|error| error.to_string());
+        return check_text_length(text, max, in_bytes).map(|()| value).map_err(ValueError::from);
     }
-    convert(&value, target).map_err(|error| error.to_string())
+    convert(&value, target).map_err(ValueError::from)
 }
 
 /// Parses a number for a numeric type directly, because inferring its type first could round it twice.

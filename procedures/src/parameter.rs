@@ -8,8 +8,9 @@ use tollgate_schema::{
     codec::{self, RowWriter, params::ParamError, value::RawParam},
     ring::Ring,
     types::{Type, VALUE_BYTES_MAX, VARCHAR_DEFAULT},
-    value::{Decimal, Value, check_text_length, convert, timestamp},
+    value::{ConvertError, Decimal, Value, check_text_length, convert, timestamp},
 };
+use tollgate_sql::SqlError;
 
 /// The declaration of a procedure parameter.
 #[derive(Clone, Debug, PartialEq)]
@@ -20,6 +21,38 @@ pub struct Parameter {
     /// Whether a caller that uses named parameters may omit this one, which differs from passing NULL. See
     /// [`crate::defaults`] for the value that is used instead.
     pub omittable: bool,
+}
+
+/// The reason that a value from a client is rejected. The caller adds the name of the parameter or field.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ValueError {
+    #[error("is missing")]
+    Missing,
+    #[error("must not be NULL")]
+    Null,
+    /// Boxed, because every parameter of every call passes through a result with this error type.
+    #[error(transparent)]
+    Conversion(Box<ConvertError>),
+    #[error("{0}")]
+    Invalid(String),
+}
+
+impl From<ConvertError> for ValueError {
+    fn from(error: ConvertError) -> ValueError {
+        ValueError::Conversion(Box::new(error))
+    }
+}
+
+impl From<SqlError> for ValueError {
+    fn from(error: SqlError) -> ValueError {
+        ValueError::Invalid(error.message)
+    }
+}
+
+impl From<serde_json::Error> for ValueError {
+    fn from(error: serde_json::Error) -> ValueError {
+        ValueError::Invalid(error.to_string())
+    }
 }
 
 /// An error in a call's parameters.
@@ -40,8 +73,8 @@ impl ParameterError {
     }
 
     #[cold]
-    pub fn value(name: &str, position: usize, reason: String) -> ParameterError {
-        ParameterError::Value { name: name.to_string(), position, reason }
+    pub fn value(name: &str, position: usize, reason: impl fmt::Display) -> ParameterError {
+        ParameterError::Value { name: name.to_string(), position, reason: reason.to_string() }
     }
 }
 
@@ -85,7 +118,7 @@ pub trait FromParameter: Sized {
         None
     }
     /// Converts a parameter, or returns the reason why it is invalid.
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String>;
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError>;
 }
 
 /// The NULL marker in CSV files. VoltDB's loaders send all fields as strings, regardless of column type.
@@ -104,7 +137,7 @@ pub fn is_null(raw: &RawParam<'_>, to: Type) -> bool {
 
 /// Converts a parameter to its declared type, or returns the reason why it is invalid.
 #[inline(always)]
-pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> {
     // Fast path for parameters that already have the declared type. The minimum value is reserved for NULL.
     Ok(match (*raw, to) {
         (RawParam::TinyInt(number), Type::TinyInt) if number != i8::MIN => Value::TinyInt(number),
@@ -115,21 +148,21 @@ pub fn value_of(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
     })
 }
 
-fn convert_parameter(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+fn convert_parameter(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> {
     if is_null(raw, to) {
         return Ok(Value::Null);
     }
     if let (RawParam::Varchar(text), Type::Varchar { max, in_bytes }) = (raw, to) {
         // Avoid `convert`, which would copy the string again.
-        check_text_length(text, max, in_bytes).map_err(|error| error.to_string())?;
+        check_text_length(text, max, in_bytes)?;
         return Ok(Value::from(*text));
     }
-    let value = raw.to_value().ok_or_else(|| format!("cannot convert {} to {to}", raw.type_name()))?;
+    let value = raw
+        .to_value()
+        .ok_or_else(|| ValueError::Invalid(format!("cannot convert {} to {to}", raw.type_name())))?;
     convert(&value, to).or_else(|error| match (raw, to) {
-        (RawParam::Varchar(text), Type::Timestamp) => {
-            lenient_timestamp(text).ok_or_else(|| error.to_string())
-        }
-        _ => Err(error.to_string()),
+        (RawParam::Varchar(text), Type::Timestamp) => lenient_timestamp(text).ok_or_else(|| error.into()),
+        _ => Err(error.into()),
     })
 }
 
@@ -152,9 +185,9 @@ fn lenient_timestamp(text: &str) -> Option<Value> {
     timestamp::parse_timestamp(&padded).map(Value::Timestamp)
 }
 
-fn non_null_value(raw: &RawParam<'_>, to: Type) -> Result<Value, String> {
+fn non_null_value(raw: &RawParam<'_>, to: Type) -> Result<Value, ValueError> {
     match value_of(raw, to)? {
-        Value::Null => Err("must not be NULL".to_string()),
+        Value::Null => Err(ValueError::Null),
         value => Ok(value),
     }
 }
@@ -168,7 +201,7 @@ macro_rules! integer_parameter {
                 <$rust>::try_from(number).ok().filter(|v| *v != $null)
             }
             #[inline]
-            fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+            fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
                 let wide = match *raw {
                     RawParam::TinyInt(v) => i64::from(v),
                     RawParam::SmallInt(v) => i64::from(v),
@@ -185,18 +218,18 @@ macro_rules! integer_parameter {
     };
 }
 
-fn convert_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, String> {
+fn convert_integer(raw: &RawParam<'_>, to: Type) -> Result<i64, ValueError> {
     match non_null_value(raw, to)? {
         Value::TinyInt(v) => Ok(i64::from(v)),
         Value::SmallInt(v) => Ok(i64::from(v)),
         Value::Integer(v) => Ok(i64::from(v)),
         Value::BigInt(v) | Value::Timestamp(v) => Ok(v),
-        other => Err(format!("{other:?} is not {to}")),
+        other => Err(ValueError::Invalid(format!("{other:?} is not {to}"))),
     }
 }
 
 #[cold]
-fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, String> {
+fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, ValueError> {
     // The minimum value of each integer type is reserved for NULL.
     let smallest = match to {
         Type::TinyInt => i64::from(i8::MIN),
@@ -206,7 +239,7 @@ fn narrow<T: TryFrom<i64>>(wide: i64, to: Type) -> Result<T, String> {
     };
     match T::try_from(wide) {
         Ok(v) if wide != smallest => Ok(v),
-        _ => Err(format!("{wide} is out of range for {to}")),
+        _ => Err(ValueError::Invalid(format!("{wide} is out of range for {to}"))),
     }
 }
 
@@ -218,7 +251,7 @@ integer_parameter!(i64, Type::BigInt, BigInt, i64::MIN);
 /// Accepts the TINYINT values 1 and 0 or the strings `true` and `false`, since VoltDB has no boolean type.
 impl FromParameter for bool {
     const TYPE: Type = Type::TinyInt;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match raw.as_str().map(str::trim) {
             Some(text) if text.eq_ignore_ascii_case("true") => return Ok(true),
             Some(text) if text.eq_ignore_ascii_case("false") => return Ok(false),
@@ -227,55 +260,55 @@ impl FromParameter for bool {
         match convert_integer(raw, Type::TinyInt)? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(format!("{other} is neither 1 (true) nor 0 (false)")),
+            other => Err(ValueError::Invalid(format!("{other} is neither 1 (true) nor 0 (false)"))),
         }
     }
 }
 
 impl FromParameter for Timestamp {
     const TYPE: Type = Type::Timestamp;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         convert_integer(raw, Type::Timestamp).map(Timestamp)
     }
 }
 
 impl FromParameter for f64 {
     const TYPE: Type = Type::Float;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Type::Float)? {
             Value::Float(v) => Ok(v),
-            other => Err(format!("{other:?} is not FLOAT")),
+            other => Err(ValueError::Invalid(format!("{other:?} is not FLOAT"))),
         }
     }
 }
 
 impl FromParameter for Decimal {
     const TYPE: Type = Type::Decimal;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Type::Decimal)? {
             Value::Decimal(v) => Ok(v),
-            other => Err(format!("{other:?} is not DECIMAL")),
+            other => Err(ValueError::Invalid(format!("{other:?} is not DECIMAL"))),
         }
     }
 }
 
 impl FromParameter for String {
     const TYPE: Type = VARCHAR_DEFAULT;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         // The parameter has no declared length, so only the global limit applies.
         match non_null_value(raw, Type::Varchar { max: VALUE_BYTES_MAX, in_bytes: true })? {
             Value::Varchar(v) => Ok(v),
-            other => Err(format!("{other:?} is not VARCHAR")),
+            other => Err(ValueError::Invalid(format!("{other:?} is not VARCHAR"))),
         }
     }
 }
 
 impl FromParameter for Vec<u8> {
     const TYPE: Type = Type::Varbinary { max: VALUE_BYTES_MAX };
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         match non_null_value(raw, Self::TYPE)? {
             Value::Varbinary(v) => Ok(v),
-            other => Err(format!("{other:?} is not VARBINARY")),
+            other => Err(ValueError::Invalid(format!("{other:?} is not VARBINARY"))),
         }
     }
 }
@@ -283,7 +316,7 @@ impl FromParameter for Vec<u8> {
 impl<T: FromParameter> FromParameter for Option<T> {
     const TYPE: Type = T::TYPE;
     const NULLABLE: bool = true;
-    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, String> {
+    fn from_parameter(raw: &RawParam<'_>) -> Result<Self, ValueError> {
         if is_null(raw, T::TYPE) { Ok(None) } else { T::from_parameter(raw).map(Some) }
     }
 }
@@ -294,18 +327,21 @@ impl<T: FromParameter> FromParameter for Option<T> {
 ///
 /// Fails if the key is NULL or cannot be converted.
 #[inline]
-pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u16, String> {
+pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u16, ValueError> {
     if let Some(key) = raw.as_integer().filter(|_| key_type.is_integer()) {
         return Ok(ring.partition_of_int(key));
     }
     match (key_type, raw) {
         (_, raw) if is_null(raw, key_type) => {
-            Err("must not be NULL because it is the partitioning key".to_string())
+            Err(ValueError::Invalid("must not be NULL because it is the partitioning key".to_string()))
         }
         // Clients may send an integer key as eight little-endian bytes.
         (t, RawParam::Varbinary(bytes)) if t.is_integer() => match <[u8; 8]>::try_from(*bytes) {
             Ok(bytes) => Ok(ring.partition_of_int(i64::from_le_bytes(bytes))),
-            Err(_) => Err(format!("a binary integer key must be 8 bytes long, got {}", bytes.len())),
+            Err(_) => Err(ValueError::Invalid(format!(
+                "a binary integer key must be 8 bytes long, got {}",
+                bytes.len()
+            ))),
         },
         (Type::Timestamp, _) => Timestamp::from_parameter(raw).map(|t| ring.partition_of_int(t.0)),
         (t, _) if t.is_integer() => i64::from_parameter(raw).map(|key| ring.partition_of_int(key)),
@@ -318,7 +354,7 @@ pub fn partition_of(ring: &Ring, key_type: Type, raw: &RawParam<'_>) -> Result<u
         (Type::Varbinary { .. }, _) => {
             Vec::<u8>::from_parameter(raw).map(|key| ring.partition_of_bytes(&key))
         }
-        (other, _) => Err(format!("{other} cannot be used as a partitioning key")),
+        (other, _) => Err(ValueError::Invalid(format!("{other} cannot be used as a partitioning key"))),
     }
 }
 

@@ -6,7 +6,7 @@ use crate::{
     abort::Abort,
     callee::Resolver,
     interrupt::Checkpoint,
-    parameter::{Parameter, ParameterError, is_null, value_of},
+    parameter::{Parameter, ParameterError, ValueError, is_null, value_of},
     plpgsql,
     procedure::{Code, Kind, Procedure},
     results::Results,
@@ -243,7 +243,7 @@ impl<'a> CallContext<'a> {
         move |usage| {
             checkpoint.check_canceled();
             let Some(resize) = memory.get_or_insert_with(|| checkpoint.memory()) else { return Ok(()) };
-            resize(usage.bytes).map_err(|reason| SqlError::new(ErrorKind::Limit, reason))
+            resize(usage.bytes).map_err(|error| SqlError::new(ErrorKind::Limit, error.to_string()))
         }
     }
 
@@ -369,12 +369,14 @@ pub(crate) fn take_integer(reader: &mut ParamReader<'_>, to: SqlType) -> Option<
 /// Converts a parameter to type `to`, or returns the reason why it is invalid. `Unknown` keeps the
 /// parameter's type. A scalar is accepted as a one-element array.
 #[inline]
-pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
+pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, ValueError> {
     let array = |elements: &mut dyn Iterator<Item = RawParam<'_>>| {
         let limit = ARRAY_BYTES_MAX / size_of::<Datum>();
         let element = |(position, raw)| match position < limit {
             true => datum_of(&raw, to.element().unwrap_or_default()),
-            false => Err(format!("the array has more than {limit} elements: split it over several calls")),
+            false => Err(ValueError::Invalid(format!(
+                "the array has more than {limit} elements: split it over several calls"
+            ))),
         };
         elements.enumerate().map(element).collect::<Result<_, _>>().map(Datum::Array)
     };
@@ -386,12 +388,11 @@ pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
             array(&mut bytes.iter().map(|byte| RawParam::TinyInt(*byte as i8)))
         }
         (_, SqlType::Array(_)) => array(&mut std::iter::once(*raw)),
-        (_, SqlType::Unknown) => raw
-            .to_value()
-            .map(|value| Datum::from(&value))
-            .ok_or_else(|| format!("{} parameters are not supported in SQL", raw.type_name())),
+        (_, SqlType::Unknown) => raw.to_value().map(|value| Datum::from(&value)).ok_or_else(|| {
+            ValueError::Invalid(format!("{} parameters are not supported in SQL", raw.type_name()))
+        }),
         (_, SqlType::Boolean | SqlType::Date | SqlType::Interval) => {
-            cast(Datum::from(&value_of(raw, to.column_type())?), to).map_err(|error| error.message)
+            cast(Datum::from(&value_of(raw, to.column_type())?), to).map_err(ValueError::from)
         }
         _ => value_of(raw, to.column_type()).map(|value| Datum::from(&value)),
     }

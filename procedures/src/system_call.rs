@@ -139,17 +139,22 @@ fn read_call<C: SystemCall>(parameters: &[u8]) -> Result<C, Abort> {
     call.ok_or_else(|| Abort::Internal(format!("cannot decode the parameters of {}", C::NAME)))
 }
 
+/// The status text of a response that has no result.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("{0}")]
+pub struct FailedResponse(pub String);
+
 /// Decodes the result of a completed call from its response frame, without copying byte fields.
 ///
 /// # Errors
 ///
 /// Returns the status text if the result was too large for a response.
-pub fn decode_response<A: Message>(frame: Vec<u8>) -> Result<A, String> {
+pub fn decode_response<A: Message>(frame: Vec<u8>) -> Result<A, FailedResponse> {
     const WELL_FORMED: &str = "server-generated frames are well formed";
     let response: Result<_, ResponseError> = Response::from_frame(&frame);
     let response = response.expect(WELL_FORMED);
     if response.status != Status::Success {
-        return Err(response.status_text.unwrap_or_default().to_string());
+        return Err(FailedResponse(response.status_text.unwrap_or_default().to_string()));
     }
     let length = size_of::<i32>();
     let start = response.tables.bytes.as_ptr() as usize - frame.as_ptr() as usize + length;

@@ -10,7 +10,7 @@ pub mod scalar;
 pub mod time_window;
 
 pub use calendar::DatePart;
-pub use cost::check_row_cost;
+pub use cost::{RowCostError, check_row_cost};
 pub use evaluate::{ExpressionError, RowContext};
 
 use crate::{

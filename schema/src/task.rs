@@ -139,7 +139,7 @@ impl Cron {
     /// # Errors
     ///
     /// Returns a message if a field is invalid or the expression can never match.
-    pub fn parse(text: &str) -> Result<Cron, String> {
+    pub(crate) fn parse(text: &str) -> Result<Cron, String> {
         let text = text.to_ascii_uppercase();
         let Ok(source) = <[&str; 6]>::try_from(text.split_whitespace().collect::<Vec<_>>()) else {
             return Err("CRON requires six fields: second, minute, hour, day, month and weekday".to_string());

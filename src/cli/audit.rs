@@ -6,7 +6,7 @@ use super::{
     output::{Grid, counted, grouped, print_json, print_line, time_text},
     rules::api::{Api, progress_bar},
 };
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use serde_json::json;
 use std::{
@@ -88,7 +88,7 @@ fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Res
 fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Result<ExitCode> {
     let (mut first, mut last, mut is_anchored) = (None, None::<AuditRow>, anchor.is_none());
     let mut visit = |row: AuditRow| {
-        row.verify(last.as_ref()).map_err(|fault| anyhow!(fault))?;
+        row.verify(last.as_ref())?;
         if let Some((serial, hash)) = anchor.as_ref().filter(|(serial, _)| *serial == row.serial) {
             ensure!(
                 *hash == row.hash,

@@ -60,7 +60,9 @@ use tollgate_node::{
         recovery_progress::RecoveryProgress,
         replication::Replication,
         snapshot_files::SnapshotDirectory,
-        snapshot_thread::{LogGrowth, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger},
+        snapshot_thread::{
+            LogGrowth, SnapshotFailure, SnapshotReport, SnapshotSource, SnapshotThread, SnapshotTrigger,
+        },
         status_board::RecoveryMetrics,
         thread::{join, spawn},
         watchdog::WatchdogThread,
@@ -115,7 +117,7 @@ impl Node {
         config.check_cluster()?;
         check_features(&config)?;
         let token_key = settings::token_key(&config)?;
-        tokens::check(&registry.decision_policies(), token_key.as_ref()).map_err(anyhow::Error::msg)?;
+        tokens::check(&registry.decision_policies(), token_key.as_ref())?;
         configure_process(&config);
         let directory = DataDirectory::open(&config)?;
         if directory.is_new() {
@@ -161,8 +163,7 @@ impl Node {
                 leader_tasks.begin(None).await
             })?;
             // The database may contain deployed packs that are not in the configuration.
-            tokens::check(&core.router.registry().decision_policies(), core.router.token_key())
-                .map_err(anyhow::Error::msg)?;
+            tokens::check(&core.router.registry().decision_policies(), core.router.token_key())?;
         } else if directory.member.is_none() {
             tracing::warn!(
                 "this node has existing data and is running standalone; run `tollgate cluster init` so \
@@ -198,12 +199,7 @@ impl Node {
     }
 
     /// Takes a snapshot of every partition and waits for the result.
-    ///
-    /// # Errors
-    ///
-    /// The outer error means that the snapshot thread is unavailable, and the inner one that the snapshot
-    /// failed.
-    pub fn take_snapshot(&self) -> Result<Result<SnapshotReport, String>> {
+    pub fn take_snapshot(&self) -> Result<SnapshotReport, SnapshotFailure> {
         self.core.snapshots.take()
     }
 

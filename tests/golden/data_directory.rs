@@ -58,7 +58,7 @@ fn write_backup(target: &Path) {
     let schema = r#"{"schema": "\"string\""}"#;
     http::post(node.http_address, "/subjects/notes-value/versions", "application/json", schema).unwrap();
     for id in 1..=3 {
-        node.take_snapshot().unwrap().unwrap();
+        node.take_snapshot().unwrap();
         sql(&node, &format!("INSERT INTO notes VALUES ({id})"));
     }
 
@@ -85,7 +85,7 @@ fn golden_backup_restores_and_opens() {
         let node = start(data.path());
         assert_eq!(sql(&node, "SELECT id FROM notes ORDER BY id"), ["1", "2", "3"]);
         assert_eq!(http::get(node.http_address, "/subjects").unwrap().body, r#"["notes-value"]"#);
-        node.take_snapshot().unwrap().unwrap();
+        node.take_snapshot().unwrap();
         node.stop();
     }
 }

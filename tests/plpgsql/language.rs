@@ -25,8 +25,12 @@ fn rejection(schema: &str, change: &str) -> Option<String> {
     if let Err(error) = ddl::change(&mut after, change) {
         return Some(error.to_string());
     }
-    tollgate_procedures::sql::broken_by_change(&before, &after, [&|name| Err(format!("no policy {name}")); 2])
-        .map(|error| error.message)
+    tollgate_procedures::sql::broken_by_change(
+        &before,
+        &after,
+        [&|name| Err(tollgate_sql::SqlError::syntax(format!("no policy {name}"))); 2],
+    )
+    .map(|error| error.message)
 }
 
 #[test]

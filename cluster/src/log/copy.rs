@@ -11,7 +11,7 @@ use tollgate_disk::DiskFile;
 use super::batch::GroupAppend;
 use super::format::{self, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::segment::{parse_segment_name, segment_name};
-use crate::check_version;
+use crate::{UnsupportedVersion, check_version};
 
 /// An open segment file. Its first `bytes` bytes do not change while the [`LogFiles`] value exists, even if
 /// the file is removed.
@@ -53,34 +53,50 @@ pub struct CopiedLog {
     next: Option<(u64, u64)>,
 }
 
+/// The reason that a copied segment is unreadable.
+#[derive(Debug, thiserror::Error)]
+pub enum CopiedLogError {
+    #[error(transparent)]
+    Version(#[from] UnsupportedVersion),
+    #[error(
+        "found segment {} starting at record {}, expected segment {} starting at record {}",
+        .found.0, .found.1, .expected.0, .expected.1
+    )]
+    Gap { found: (u64, u64), expected: (u64, u64) },
+    #[error("{0}")]
+    Corrupt(String),
+}
+
 impl CopiedLog {
     /// Reads the next segment and calls `visit` with the sequence number and parts of each record.
     ///
     /// # Errors
     ///
-    /// Returns a description of the first problem. All records before it have been visited.
+    /// Returns the first problem. All records before it have been visited.
     pub fn read(
         &mut self,
         segment: &Bytes,
         visit: &mut dyn FnMut(u64, Vec<GroupAppend>),
-    ) -> Result<(), String> {
-        let header = SegmentHeader::decode(segment)?;
-        check_version(header.version).map_err(|error| error.to_string())?;
+    ) -> Result<(), CopiedLogError> {
+        let header =
+            SegmentHeader::decode(segment).map_err(|reason| CopiedLogError::Corrupt(reason.to_string()))?;
+        check_version(header.version)?;
         if let Some((number, sequence)) = self.next
             && (number, sequence) != (header.number, header.first_sequence)
         {
-            return Err(format!(
-                "found segment {} starting at record {}, expected segment {number} starting at record \
-                 {sequence}",
-                header.number, header.first_sequence
-            ));
+            return Err(CopiedLogError::Gap {
+                found: (header.number, header.first_sequence),
+                expected: (number, sequence),
+            });
         }
         let (mut offset, mut sequence) = (SEGMENT_HEADER_BYTES, header.first_sequence);
         while offset < segment.len() as u64 {
             let record = format::decode_record(header.number, segment, offset)
                 .filter(|record| record.location.sequence == sequence)
-                .ok_or_else(|| format!("record {sequence} at offset {offset} is corrupt"))?;
-            visit(sequence, format::decode_payload(&record.payload)?);
+                .ok_or_else(|| {
+                    CopiedLogError::Corrupt(format!("record {sequence} at offset {offset} is corrupt"))
+                })?;
+            visit(sequence, format::decode_payload(&record.payload).map_err(CopiedLogError::Corrupt)?);
             offset = record.end();
             sequence += 1;
         }

@@ -32,7 +32,7 @@ mod view;
 mod writer;
 
 pub use batch::{GroupAppend, LogBatch, LogStart, Membership, Position};
-pub use copy::{CopiedLog, LogFile, LogFiles, segment_file_name, segment_of_file};
+pub use copy::{CopiedLog, CopiedLogError, LogFile, LogFiles, segment_file_name, segment_of_file};
 pub use error::LogError;
 pub use inspect::{
     EntrySummary, GroupSummary, LogReport, RecordSummary, SegmentSummary, ValidLog, inspect, verify,

@@ -17,36 +17,24 @@ const CHUNK_BYTES: usize = 256 * 1024;
 /// # Errors
 ///
 /// The outer error is a read failure. The inner error describes why the snapshot is invalid.
-pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHeader, String>> {
+pub fn check(source: &mut dyn Read) -> io::Result<Result<SnapshotHeader, SnapshotFormatError>> {
     let mut stream = Stream { source, offset: 0, chunk: vec![0; CHUNK_BYTES] };
     match stream.check() {
         Ok(head) => Ok(Ok(head)),
         Err(Failure::Invalid(reason)) => Ok(Err(reason)),
         Err(Failure::Io(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            Ok(Err("the file is truncated".to_owned()))
+            Ok(Err("the file is truncated".into()))
         }
         Err(Failure::Io(error)) => Err(error),
     }
 }
 
+#[derive(Debug, thiserror::Error)]
 enum Failure {
-    Io(io::Error),
-    Invalid(String),
-}
-
-impl From<io::Error> for Failure {
-    fn from(error: io::Error) -> Self {
-        Self::Io(error)
-    }
-}
-
-impl From<SnapshotFormatError> for Failure {
-    fn from(error: SnapshotFormatError) -> Self {
-        Self::Invalid(match error {
-            SnapshotFormatError::Version(error) => error.to_string(),
-            SnapshotFormatError::Reason(reason) => reason,
-        })
-    }
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Invalid(#[from] SnapshotFormatError),
 }
 
 struct Stream<'a> {

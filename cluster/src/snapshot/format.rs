@@ -46,8 +46,11 @@ struct MembersV1 {
 }
 
 /// The reason a snapshot file is unreadable.
-pub(super) enum SnapshotFormatError {
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum SnapshotFormatError {
+    #[error(transparent)]
     Version(UnsupportedVersion),
+    #[error("{0}")]
     Reason(String),
 }
 

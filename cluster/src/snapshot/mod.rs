@@ -20,6 +20,7 @@ use tollgate_disk::{DataFile, Disk};
 use crate::{DatabaseId, log::SnapshotMeta};
 
 pub use check::check;
+pub use format::SnapshotFormatError;
 pub use read::{Latest, open_file, open_latest, read_header};
 pub use retention::RetainedSnapshots;
 pub use write::{SnapshotWriter, remove_unfinished};

@@ -247,7 +247,7 @@ fn import_event(
     let (table, now_us, mut decision) =
         (&policy.event, partitions.now_us, StoredDecision::read(&event.decision)?);
     decision.adapt_to(table);
-    table.check_past_time(decision.at_us, now_us).map_err(Abort::user)?;
+    table.check_past_time(decision.at_us, now_us).map_err(|error| Abort::user(error.to_string()))?;
     let id = event.occurrence.map_or(event.id, |nth| table.decision_id(&format!("{} {nth}", hex(&event.id))));
     let (home, label) = (partitions.index_of(&decision.event[table.home]), label_of(policy, event, now_us)?);
     if let Some(known) = previous(policy, partitions, home, &id, &decision)? {

@@ -366,7 +366,7 @@ impl ColumnMapping {
             (Some(time), Conversion::Seconds | Conversion::Milliseconds) => {
                 field_value(conversion, field, text).or_else(|_| self.time(time).map(Value::Timestamp))
             }
-            _ => field_value(conversion, field, text),
+            _ => field_value(conversion, field, text).map_err(|error| error.to_string()),
         }
     }
 

@@ -9,7 +9,10 @@ use serde::Serialize;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tollgate_api_http::{route, routing::Routes};
-use tollgate_node::{calls::router::AdmissionError, runtime::snapshot_thread::SnapshotReport};
+use tollgate_node::{
+    calls::router::AdmissionError,
+    runtime::snapshot_thread::{SnapshotFailure, SnapshotReport},
+};
 use utoipa::ToSchema;
 
 /// A lock that limits a long-running operation to one request at a time.
@@ -51,9 +54,9 @@ async fn snapshot(
         context.snapshots.take()
     });
     match task.await {
-        Ok(Ok(Ok(report))) => Ok(Json(report)),
-        Ok(Ok(Err(error))) => Err(ApiError::internal(error)),
-        Ok(Err(_)) | Err(_) => Err(AdmissionError::Stopping.into()),
+        Ok(Ok(report)) => Ok(Json(report)),
+        Ok(Err(error @ SnapshotFailure::Failed(_))) => Err(ApiError::internal(error.to_string())),
+        Ok(Err(SnapshotFailure::Stopped)) | Err(_) => Err(AdmissionError::Stopping.into()),
     }
 }
 

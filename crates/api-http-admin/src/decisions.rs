@@ -188,7 +188,10 @@ async fn historical_policy(
     let policy = historical_packs::compile(&context.router, version, move |pack| {
         pack.into_policy_of(&decision, &current_catalog)
     });
-    let policy = policy.await?.map_err(ApiError::internal)?;
+    let policy = policy.await.map_err(|error| match error {
+        historical_packs::LoadError::Call(error) => error.into(),
+        other => ApiError::internal(other.to_string()),
+    })?;
     policy.map(Arc::new).ok_or_else(|| {
         ApiError::internal("the stored ruleset does not contain the decision's policy".to_string())
     })

@@ -123,7 +123,7 @@ async fn show(
     }
     // Reject an untokenized card number, because an empty result could be mistaken for a clean history.
     if histories.is_empty() && key.bytes().filter(u8::is_ascii_digit).count() >= NUMBER_DIGITS_MIN {
-        token_check.map_err(ApiError::malformed)?;
+        token_check.map_err(|error| ApiError::malformed(error.to_string()))?;
     }
     let response = EntityHistories { as_of: iso(clock::wall_us()), key, histories };
     Ok(Json(masked_for(&context, &registry, &caller, response, "the history of").await?))

@@ -61,9 +61,12 @@ impl ApiError {
     }
 
     /// Creates a 422 error for an invalid parameter.
-    pub fn parameter(name: &str, reason: impl Into<String>) -> ApiError {
+    pub fn parameter(name: &str, reason: impl ToString) -> ApiError {
         let parameter = Some(name.to_string());
-        ApiError { parameter, ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", reason) }
+        ApiError {
+            parameter,
+            ..ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "invalid_parameter", reason.to_string())
+        }
     }
 
     pub fn not_found(message: impl Into<String>) -> ApiError {

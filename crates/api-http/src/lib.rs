@@ -94,9 +94,9 @@ pub fn routes(
 
 /// Encodes the JSON body of a call as the procedure's parameter set. Exposed for fuzzing.
 #[doc(hidden)]
-pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, String> {
+pub fn parameters_of_body(body: &[u8], procedure: &Procedure) -> Result<Vec<u8>, error::ApiError> {
     let mut parameters = Vec::new();
     let raw = parameters::RawParameters::from_body(body);
     let written = raw.and_then(|raw| raw.write(procedure, None, &mut parameters));
-    written.map(|()| parameters).map_err(|error| error.message)
+    written.map(|()| parameters)
 }

@@ -159,10 +159,9 @@ impl KafkaBroker {
 
 /// Declared topics are backed by streams and procedures, so they must track schema changes.
 impl SchemaDependent for KafkaBroker {
-    fn check(&self, registry: &Registry) -> Result<(), String> {
+    fn check(&self, registry: &Registry) -> anyhow::Result<()> {
         let config = &self.context.config;
-        let checked = self.topics.check(registry, &self.context.data_config.get().topics, config.partitions);
-        checked.map_err(|error| error.to_string())
+        Ok(self.topics.check(registry, &self.context.data_config.get().topics, config.partitions)?)
     }
 
     fn on_schema_change(&self, registry: &Registry) {

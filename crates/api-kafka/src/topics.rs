@@ -513,7 +513,9 @@ impl Topics {
 
 fn on_error(properties: &[(String, String)]) -> Result<OnError, String> {
     let given = properties.iter().find(|(name, _)| name.eq_ignore_ascii_case("on_error"));
-    given.map_or(Ok(OnError::DeadLetter), |(_, value)| value.parse())
+    given.map_or(Ok(OnError::DeadLetter), |(_, value)| {
+        value.parse::<OnError>().map_err(|error| error.to_string())
+    })
 }
 
 /// Maximum length of a topic name, as in Kafka.

@@ -31,6 +31,7 @@ use tollgate_node::{
     runtime::mailbox::RunOn,
     security::Caller,
 };
+use tollgate_procedures::interrupt::ReservationError;
 use tollgate_protocol::volt::invocation::Invocation;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::{
@@ -244,9 +245,9 @@ impl ReplySink for ReplyCollector {
         self.record(&frames, failed.into_iter().map(|(row, failure)| (row, failure.into())));
     }
 
-    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
+    fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
         // The reply is copied into its row, the table and the frame.
-        self.memory.lock().try_grow(4 * bytes).map_err(|error| error.to_string())
+        Ok(self.memory.lock().try_grow(4 * bytes)?)
     }
 
     fn caller(&self) -> String {

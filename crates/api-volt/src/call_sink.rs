@@ -9,6 +9,7 @@ use tollgate_engine::{
     forwarding::{Forwarded, ONLY_STEP},
 };
 use tollgate_node::calls::volt::{self, SystemError};
+use tollgate_procedures::interrupt::ReservationError;
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::codec::status::Status;
 use tollgate_services::status::connections::ConnectionMetrics;
@@ -67,8 +68,8 @@ impl ReplySink for CallSink {
         self.connection.buffer()
     }
 
-    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
-        self.connection.reserve_reply(bytes).map_err(|error| error.to_string())
+    fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
+        Ok(self.connection.reserve_reply(bytes)?)
     }
 
     fn caller(&self) -> String {

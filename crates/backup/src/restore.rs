@@ -259,7 +259,7 @@ fn check_snapshot(
     verified: &mut BTreeSet<String>,
     progress: &mut dyn Progress,
 ) -> io::Result<Result<SnapshotHeader, String>> {
-    let checked = snapshot::check(&mut archive.read(file))?;
+    let checked = snapshot::check(&mut archive.read(file))?.map_err(|error| error.to_string());
     let Ok(head) = &checked else { return Ok(checked) };
     for expected in &head.files {
         let name = data_file_name(head.group, expected.id);

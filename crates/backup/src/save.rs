@@ -230,11 +230,11 @@ fn verify(
         }
         let outcome = match file.segment() {
             Some(_) => match archive.read_segment(file) {
-                (segment, None) => Ok(log.read(&segment, &mut |_, _| ())),
+                (segment, None) => Ok(log.read(&segment, &mut |_, _| ()).map_err(|error| error.to_string())),
                 (_, Some(corruption)) => Err(std::io::Error::other(corruption)),
             },
             None if is_snapshot => snapshot::check(&mut archive.read(file)).map(|checked| {
-                let head = checked?;
+                let head = checked.map_err(|error| error.to_string())?;
                 expected.extend(head.files.iter().map(|it| (data_file_name(head.group, it.id), *it)));
                 Ok(())
             }),

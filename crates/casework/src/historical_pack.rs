@@ -3,7 +3,7 @@
 
 use crate::explanation;
 use tollgate_rules::{
-    Policy, compile, deploy::deployments::StoredRuleset, masking::Exposure,
+    Diagnostic, Policy, compile, deploy::deployments::StoredRuleset, error_lines, masking::Exposure,
     runtime::stored_decision::StoredDecision,
 };
 use tollgate_schema::{catalog::Catalog, ddl};
@@ -15,21 +15,28 @@ pub struct HistoricalPack {
     policies: Vec<Policy>,
 }
 
+/// The reason that a stored ruleset does not compile.
+#[derive(Debug, thiserror::Error)]
+pub enum HistoricalPackError {
+    #[error(transparent)]
+    Schema(ddl::DdlError),
+    #[error("the stored ruleset does not contain the pack")]
+    MissingPack,
+    #[error("{}", error_lines(.0))]
+    Rules(Vec<Diagnostic>),
+}
+
 impl HistoricalPack {
     /// Compiles the named pack from a stored ruleset. This is as expensive as validating a deployment.
     ///
     /// # Errors
     ///
     /// Returns an error if the pack is missing or no longer compiles.
-    pub fn compile(stored: &StoredRuleset, name: &str) -> Result<HistoricalPack, String> {
-        let catalog = ddl::parse(&stored.ddl).map_err(|error| error.to_string())?;
-        let pack = catalog
-            .packs
-            .iter()
-            .find(|pack| pack.name == name)
-            .ok_or("the stored ruleset does not contain the pack")?;
-        let compiled = compile(&catalog, pack)
-            .map_err(|found| found.iter().map(|diagnostic| format!("{diagnostic}\n")).collect::<String>())?;
+    pub fn compile(stored: &StoredRuleset, name: &str) -> Result<HistoricalPack, HistoricalPackError> {
+        let catalog = ddl::parse(&stored.ddl).map_err(HistoricalPackError::Schema)?;
+        let pack =
+            catalog.packs.iter().find(|pack| pack.name == name).ok_or(HistoricalPackError::MissingPack)?;
+        let compiled = compile(&catalog, pack).map_err(HistoricalPackError::Rules)?;
         Ok(HistoricalPack { catalog, policies: compiled.policies })
     }
 

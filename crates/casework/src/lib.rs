@@ -20,7 +20,7 @@ pub mod search;
 pub mod system_views;
 pub mod webhooks;
 
-pub use historical_pack::HistoricalPack;
+pub use historical_pack::{HistoricalPack, HistoricalPackError};
 
 use tollgate_procedures::procedure::Procedure;
 use tollgate_rules::{Policies, ProcedureFactory, event_reader::EventReaders, with_footprint, with_policies};

@@ -63,7 +63,7 @@ pub use completion::function_examples;
 pub use error::{ExpressionError, ExpressionErrorKind};
 pub use formula::{Formula, NoData};
 pub use inputs::RuleInputs;
-pub use names::{Entity, EventHistory, LedgerName, Names, Variable, find_file};
+pub use names::{Entity, EventHistory, LedgerName, MissingFile, Names, Variable, find_file};
 pub use observations::{Observations, ObservationsError};
 pub use operands::{Operand, TextComparison};
 pub use program::{ConditionResults, Missing, Part, Program, Truth};

@@ -21,16 +21,24 @@ pub struct Names<'a> {
     pub files: &'a [(String, String)],
 }
 
+/// A reference to a file that is not in the pack.
+#[derive(Debug, thiserror::Error)]
+#[error("the pack has no file {name}{hint}")]
+pub struct MissingFile {
+    name: String,
+    hint: String,
+}
+
 /// Returns the name and contents of the pack file `wanted`.
 ///
 /// # Errors
 ///
 /// Returns a message with a spelling suggestion if the file does not exist.
-pub fn find_file<'a>(files: &'a [(String, String)], wanted: &str) -> Result<(&'a str, &'a str), String> {
+pub fn find_file<'a>(files: &'a [(String, String)], wanted: &str) -> Result<(&'a str, &'a str), MissingFile> {
     let mut all = files.iter().map(|(name, text)| (name.as_str(), text.as_str()));
     let names = all.clone().map(|(name, _)| name);
     all.find(|(name, _)| *name == wanted)
-        .ok_or_else(|| format!("the pack has no file {wanted}{}", did_you_mean(wanted, names)))
+        .ok_or_else(|| MissingFile { name: wanted.to_string(), hint: did_you_mean(wanted, names) })
 }
 
 /// An event field.

@@ -6,6 +6,7 @@
 use crate::{failure::FailedCall, forwarding::Forwarded};
 use bytes::Bytes;
 use std::{ops::Range, sync::Arc};
+use tollgate_procedures::interrupt::ReservationError;
 use tollgate_registry::registry::{ProcedureId, RegisteredProcedure};
 
 /// A zero-based partition number.
@@ -105,7 +106,7 @@ pub trait ReplySink: Send + Sync {
     /// is rolled back and fails with that message.
     ///
     /// [`UNRESERVED_REPLY_BYTES_MAX`]: crate::limits::UNRESERVED_REPLY_BYTES_MAX
-    fn reserve_reply(&self, _bytes: usize) -> Result<(), String> {
+    fn reserve_reply(&self, _bytes: usize) -> Result<(), ReservationError> {
         Ok(())
     }
 

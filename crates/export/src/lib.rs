@@ -31,7 +31,7 @@ pub mod webhooks;
 
 pub use source::SourceNode;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use at_least_once::AtLeastOnce;
 use calls::Caller;
 use exactly_once::ExactlyOnce;
@@ -104,14 +104,14 @@ fn encoder(export: &ExportConfig, def: &TableDef) -> Result<Encoder> {
 pub struct ExportedStreams(pub Arc<ReplicatedConfig>);
 
 impl SchemaDependent for ExportedStreams {
-    fn check(&self, registry: &Registry) -> Result<(), String> {
+    fn check(&self, registry: &Registry) -> anyhow::Result<()> {
         let checked = check(&self.0.exports(), registry.catalog());
-        checked.map_err(|error| format!("this change would break a configured export: {error:#}"))?;
+        checked.context("this change would break a configured export")?;
         // Also check the tables that only other nodes can export. This node's configuration may lack the
         // target of an export, but another node runs that export when it becomes the leader.
         match self.0.exported_tables().iter().find(|name| registry.catalog().find(name).is_none()) {
             Some(name) => {
-                Err(format!("{name} is exported; remove it from the configuration of all nodes first"))
+                bail!("{name} is exported; remove it from the configuration of all nodes first")
             }
             None => Ok(()),
         }

@@ -90,7 +90,7 @@ impl ParameterTarget {
             _ if trimmed(text) == CSV_NULL => self.null(writer),
             Type::Varbinary { .. } => self.converted(&Value::Varchar(trimmed(text).to_owned()), writer),
             _ if let Some(sql_type) = self.sql_type => {
-                plpgsql::check_string(text, sql_type)?;
+                plpgsql::check_string(text, sql_type).map_err(|error| error.to_string())?;
                 self.varchar(text, writer)
             }
             _ if trimmed(text).is_empty() => Err("must not be empty".to_owned()),

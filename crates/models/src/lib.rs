@@ -31,11 +31,28 @@ macro_rules! require {
     ($condition:expr, $($message:tt)+) => {
         let holds: bool = $condition;
         if !holds {
-            return Err(format!($($message)+));
+            return Err(format!($($message)+).into());
         }
     };
 }
 use require;
+
+/// The reason that a model cannot be used.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ModelError {
+    /// The model, its options or its samples are malformed or unsupported.
+    #[error("{0}")]
+    Invalid(String),
+    /// The scores of the samples differ from those of the training library.
+    #[error("{0}")]
+    ScoreMismatch(String),
+}
+
+impl From<String> for ModelError {
+    fn from(reason: String) -> ModelError {
+        ModelError::Invalid(reason)
+    }
+}
 
 /// The maximum size of a model file.
 pub const BYTES_MAX: usize = 64 << 20;
@@ -47,8 +64,8 @@ const CATBOOST: &str = "CatBoost's own formats are not supported; use save_model
 ///
 /// # Errors
 ///
-/// Returns a user-facing message if the model is malformed, too large or unsupported.
-pub fn read(file: &str, bytes: &[u8]) -> Result<Model, String> {
+/// Fails if the model is malformed, too large or unsupported.
+pub fn read(file: &str, bytes: &[u8]) -> Result<Model, ModelError> {
     require!(bytes.len() <= BYTES_MAX, "model is larger than {} MiB; train a smaller model", BYTES_MAX >> 20);
     require!(!bytes.starts_with(b"CBM1"), "{CATBOOST}");
     let text = || str::from_utf8(bytes).map_err(|error| format!("file is not text: {error}"));
@@ -60,5 +77,5 @@ pub fn read(file: &str, bytes: &[u8]) -> Result<Model, String> {
         _ => Err("unknown model format; use .json or .ubj (XGBoost), .txt (LightGBM) or .onnx".into()),
     };
     // An error may quote an arbitrarily long name from the file.
-    model.map_err(|error| format!("{error:.300}"))
+    model.map_err(|error| ModelError::Invalid(format!("{error:.300}")))
 }

@@ -1,6 +1,6 @@
 //! Checks a model against the scores that its training library computed for sample rows.
 
-use crate::{Input, InputKind, Model, Scorer, require, steps::Precision};
+use crate::{Input, InputKind, Model, ModelError, Scorer, require, steps::Precision};
 use csv::StringRecord;
 
 const ROWS_MAX: usize = 1000;
@@ -48,7 +48,7 @@ impl Samples {
     /// # Errors
     ///
     /// Fails if the text is malformed, has the wrong columns, or has no rows or too many.
-    pub fn parse(text: &str, model: &Model) -> Result<Samples, String> {
+    pub fn parse(text: &str, model: &Model) -> Result<Samples, ModelError> {
         let invalid = |error| format!("invalid CSV: {error}");
         let mut reader = csv::Reader::from_reader(text.as_bytes());
         let header = reader.headers().map_err(invalid)?.clone();
@@ -99,7 +99,7 @@ impl Samples {
     ///
     /// Fails if a cell is invalid or a score differs. The message names an option that would fix all rows,
     /// if there is one.
-    pub fn verify(&self, mut scorer: Scorer) -> Result<Scorer, String> {
+    pub fn verify(&self, mut scorer: Scorer) -> Result<Scorer, ModelError> {
         let (mut background, mut wrong) = (Vec::new(), Vec::new());
         for (position, row) in self.rows.iter().enumerate() {
             let inputs = self.encode(row, &scorer)?;
@@ -126,12 +126,12 @@ impl Samples {
         });
         let [found, expected] =
             [*found, row.score].map(|it| it.map_or("nothing".into(), |it| format!("{it:.6}")));
-        Err(format!(
+        Err(ModelError::ScoreMismatch(format!(
             "line {} scores {found}, but the training library scored {expected} ({} of {} rows differ); {remedy}",
             row.line,
             wrong.len(),
             self.rows.len()
-        ))
+        )))
     }
 
     /// Returns the change to the options that makes all rows match, if any.

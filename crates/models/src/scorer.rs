@@ -1,7 +1,7 @@
 //! Scoring of a model with the options that a policy sets.
 
 use crate::{
-    require,
+    ModelError, require,
     steps::{Buffer, InputKind, Model, Precision},
 };
 use std::sync::Arc;
@@ -32,7 +32,7 @@ impl Scorer {
     /// # Errors
     ///
     /// Fails if the class does not exist, or if it is omitted and the model has more than two.
-    pub fn new(model: Arc<Model>, class: Option<usize>, missing: Option<f64>) -> Result<Scorer, String> {
+    pub fn new(model: Arc<Model>, class: Option<usize>, missing: Option<f64>) -> Result<Scorer, ModelError> {
         let (count, last) = (model.outputs.len(), model.outputs.len() - 1);
         require!(
             class.is_some() || count <= 2,

@@ -181,7 +181,7 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
         let (key, policies) = (TokenKey::for_test_cases(), database.registry().policies());
         let entries =
             entries.iter().map(|entry| lists::entry_normalizer(policies, list, Some(&key))(&entry.0));
-        let entries: Vec<String> = entries.collect::<Result<_, _>>()?;
+        let entries: Vec<String> = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
         database.add_to_list(list, &entries).map_err(|error| error.to_string())?;
     }
     for (table, rows) in &case.rows {

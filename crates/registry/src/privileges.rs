@@ -92,10 +92,18 @@ pub enum Grant {
     Write(String),
 }
 
-impl FromStr for Grant {
-    type Err = String;
+/// Text that does not name a grant.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "invalid grant {0:.80}; expected one of call:PROCEDURE, read:TOPIC, write:TOPIC, {names}",
+    names = Permission::ALL.map(|permission| permission.to_string()).join(", ")
+)]
+pub struct InvalidGrant(String);
 
-    fn from_str(text: &str) -> Result<Grant, String> {
+impl FromStr for Grant {
+    type Err = InvalidGrant;
+
+    fn from_str(text: &str) -> Result<Grant, InvalidGrant> {
         match text.split_once(':').filter(|(_, name)| (1..=256).contains(&name.len())) {
             Some(("call", name)) if !name.starts_with('@') => Ok(Grant::Call(name.into())),
             Some(("read", name)) => Ok(Grant::Read(name.into())),
@@ -103,22 +111,18 @@ impl FromStr for Grant {
             _ => {
                 let names = Permission::ALL.map(|permission| permission.to_string());
                 let found = names.iter().position(|name| name.eq_ignore_ascii_case(text));
-                found.map(|at| Grant::Permission(Permission::ALL[at])).ok_or_else(|| {
-                    let names = names.join(", ");
-                    format!(
-                        "invalid grant {text:.80}; expected one of call:PROCEDURE, read:TOPIC, \
-                         write:TOPIC, {names}"
-                    )
-                })
+                found
+                    .map(|at| Grant::Permission(Permission::ALL[at]))
+                    .ok_or_else(|| InvalidGrant(text.to_string()))
             }
         }
     }
 }
 
 impl TryFrom<String> for Grant {
-    type Error = String;
+    type Error = InvalidGrant;
 
-    fn try_from(text: String) -> Result<Grant, String> {
+    fn try_from(text: String) -> Result<Grant, InvalidGrant> {
         text.parse()
     }
 }

@@ -216,7 +216,8 @@ impl SchemaChange {
             return Err(RegistryError::Sql(error).into());
         }
         if declared.is_none() {
-            check_row_cost(&before, &after).map_err(SchemaChangeError::Declaration)?;
+            check_row_cost(&before, &after)
+                .map_err(|error| SchemaChangeError::Declaration(error.to_string()))?;
             registry.check_sql(&before, &after)?;
         }
         check_tasks_and_roles(registry, &before, &after).map_err(SchemaChangeError::Declaration)?;

@@ -70,12 +70,13 @@ impl Writer<'_, '_> {
             let (name, sql) = (statement.word(), Some(statement.text.to_string()));
             let declaration = ProcedureDecl { name, sql, ..ProcedureDecl::default() };
             let procedure = sql::procedure(&declaration, registry.catalog(), &|name| {
-                Err(format!("cannot call {name} here"))
+                Err(sql::SqlError::syntax(format!("cannot call {name} here")))
             })
             .expect("the declaration contains SQL")?;
             return self.call(&procedure, None, &[]);
         }
-        let (name, values) = ddl::parse_call(statement.rest()).map_err(Abort::Row)?;
+        let (name, values) =
+            ddl::parse_call(statement.rest()).map_err(|error| Abort::Row(error.to_string()))?;
         // A policy's parameters may need tokenization, which only the API layer performs.
         let is_plain = |found: &&RegisteredProcedure| !found.procedure.internal && found.policy.is_none();
         let found = registry.find(name).map(|id| registry.get(id));
@@ -124,7 +125,7 @@ impl Writer<'_, '_> {
                     Abort::Row(format!("{} takes {} parameters", procedure.name, procedure.parameters.len()))
                 })?;
                 let partition = partition_of(self.ring, procedure.parameters[parameter].column_type, &key);
-                let partition = usize::from(partition.map_err(Abort::Row)?);
+                let partition = usize::from(partition.map_err(|error| Abort::Row(error.to_string()))?);
                 partition..partition + 1
             }
             Kind::Directed => 0..self.stores.len(),

@@ -13,7 +13,7 @@ use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak},
 };
-use tollgate_models::Model;
+use tollgate_models::{Model, ModelError};
 use tollgate_procedures::builtin::tables::TollgateModelChunksRef;
 use tollgate_schema::{catalog::PackDef, row::RowRef};
 
@@ -59,13 +59,15 @@ pub fn model_text(file: &str, bytes: &[u8]) -> String {
 ///
 /// # Errors
 /// Fails if a binary model is not valid base64.
-pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, String> {
+pub fn file_bytes(file: &str, text: &str) -> Result<Vec<u8>, ModelError> {
     if !is_binary(file) {
         return Ok(text.into());
     }
     // The `base64` command wraps its output, so ignore whitespace.
     let encoded: String = text.split_ascii_whitespace().collect();
-    STANDARD.decode(encoded).map_err(|error| format!("a binary model must be encoded as base64: {error}"))
+    STANDARD
+        .decode(encoded)
+        .map_err(|error| ModelError::Invalid(format!("a binary model must be encoded as base64: {error}")))
 }
 
 /// Returns the reference to a model file, whether `text` is already a reference or the inline model.
@@ -96,7 +98,7 @@ pub fn assemble<'r>(rows: impl Iterator<Item = RowRef<'r>>, hash: &str) -> Vec<u
 pub struct ModelFile {
     pub hash: String,
     extension: String,
-    parsed: OnceLock<Result<Arc<Model>, String>>,
+    parsed: OnceLock<Result<Arc<Model>, ModelError>>,
 }
 
 /// The files that are in use, by hash and extension.
@@ -157,7 +159,7 @@ pub fn missing(hash: &str) -> String {
 }
 
 /// Returns the model that a pack's file references or contains.
-pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, String> {
+pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, ModelError> {
     let Some(hash) = referenced_hash(text) else {
         return tollgate_models::read(file, &file_bytes(file, text)?).map(Arc::new);
     };
@@ -165,7 +167,7 @@ pub(crate) fn resolve(file: &str, text: &str) -> Result<Arc<Model>, String> {
     if let Some(bytes) = local(hash) {
         file.parse(&bytes);
     }
-    file.parsed.get().cloned().unwrap_or_else(|| Err(missing(hash)))
+    file.parsed.get().cloned().unwrap_or_else(|| Err(ModelError::Invalid(missing(hash))))
 }
 
 /// The model files that some packs reference. Once loaded, they stay in memory while the set exists.

@@ -69,6 +69,17 @@ message! {
     }
 }
 
+/// A break in the hash chain of the audit log.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ChainError {
+    #[error("row {serial} was changed: its hash does not match its contents")]
+    Changed { serial: u64 },
+    #[error("row {serial} follows row {previous}: rows are missing or out of order")]
+    Gap { serial: u64, previous: u64 },
+    #[error("row {previous} was replaced: its hash differs from the one recorded in row {serial}")]
+    Replaced { serial: u64, previous: u64 },
+}
+
 impl AuditRow {
     fn after(last: Option<AuditRow>, event: AuditEvent) -> AuditRow {
         let (serial, previous) = last.map_or((0, String::new()), |last| (last.serial + 1, last.hash));
@@ -94,19 +105,16 @@ impl AuditRow {
     /// # Errors
     ///
     /// Returns a description of the inconsistency.
-    pub fn verify(&self, before: Option<&AuditRow>) -> Result<(), String> {
+    pub fn verify(&self, before: Option<&AuditRow>) -> Result<(), ChainError> {
         let serial = self.serial;
         match before {
-            _ if self.hash != self.digest() => {
-                Err(format!("row {serial} was changed: its hash does not match its contents"))
-            }
+            _ if self.hash != self.digest() => Err(ChainError::Changed { serial }),
             Some(before) if before.serial.checked_add(1) != Some(serial) => {
-                Err(format!("row {serial} follows row {}: rows are missing or out of order", before.serial))
+                Err(ChainError::Gap { serial, previous: before.serial })
             }
-            Some(before) if before.hash != self.previous => Err(format!(
-                "row {} was replaced: its hash differs from the one recorded in row {serial}",
-                before.serial
-            )),
+            Some(before) if before.hash != self.previous => {
+                Err(ChainError::Replaced { serial, previous: before.serial })
+            }
             _ => Ok(()),
         }
     }

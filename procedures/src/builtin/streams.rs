@@ -167,7 +167,7 @@ fn stream_read(tx: &mut Tx<'_>, parameters: &[u8], results: &mut Results<'_>) ->
     let name: String = take(&mut reader, "stream", 0)?;
     let offset: i64 = take(&mut reader, "offset", 1)?;
     let limit: i32 = take(&mut reader, "limit", 2)?;
-    let invalid = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason.to_string()));
+    let invalid = |name, at, reason: &str| Abort::from(ParameterError::value(name, at, reason));
     let store = tx.store();
     let catalog = store.catalog();
     let stream = catalog.find(&name).filter(|&id| catalog.table(id).is_readable_stream());

@@ -6,7 +6,7 @@
 use super::{Body, ParameterMode, Signature};
 use crate::{
     Abort, json,
-    parameter::{ParameterError, is_null, value_of},
+    parameter::{ParameterError, ValueError, is_null, value_of},
 };
 use serde_json::value::RawValue;
 use tollgate_schema::{
@@ -50,7 +50,7 @@ pub(super) fn is_text_call(bytes: &[u8]) -> bool {
 }
 
 /// Converts a JSON value to an argument, or returns the reason why it is invalid.
-pub fn json_argument(text: &str, to: SqlType) -> Result<Value, String> {
+pub fn json_argument(text: &str, to: SqlType) -> Result<Value, ValueError> {
     match (to, text.as_bytes().first()) {
         (_, Some(b'n')) => Ok(Value::Null),
         (_, Some(b'"')) if !matches!(to, SqlType::Text | SqlType::Varchar | SqlType::Binary) => {
@@ -65,21 +65,21 @@ pub fn json_argument(text: &str, to: SqlType) -> Result<Value, String> {
             Ok(text.into())
         }
         (SqlType::Array(element), Some(b'[')) => {
-            tollgate_sql::functions::check_length(text.len()).map_err(|error| error.message)?;
-            let items: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| error.to_string())?;
+            tollgate_sql::functions::check_length(text.len())?;
+            let items: Vec<&RawValue> = serde_json::from_str(text)?;
             let items = items
                 .iter()
                 .map(|it| convert(&RawParam::from(&json_argument(it.get(), *element)?), *element));
             let array = collect_array(items)?;
-            super::reply::text(&array, to).map(|text| Value::from(&*text)).map_err(|error| error.message)
+            super::reply::text(&array, to).map(|text| Value::from(&*text)).map_err(ValueError::from)
         }
         _ => json::value_of(text, to.column_type()),
     }
 }
 
 /// Validates a string argument that is passed on unchanged, because converting it could lose information.
-pub fn check_string(text: &str, to: SqlType) -> Result<(), String> {
-    tollgate_sql::functions::check_length(text.len()).map_err(|error| error.message)?;
+pub fn check_string(text: &str, to: SqlType) -> Result<(), ValueError> {
+    tollgate_sql::functions::check_length(text.len())?;
     match to.column_type() {
         // Arrays and JSON can be large, so only the call parses them.
         Type::Varchar { .. } => Ok(()),
@@ -88,19 +88,19 @@ pub fn check_string(text: &str, to: SqlType) -> Result<(), String> {
 }
 
 /// Builds an array within the size limit. An element such as `1e999` is far larger than its text.
-fn collect_array(mut elements: impl Iterator<Item = Result<Datum, String>>) -> Result<Datum, String> {
+fn collect_array(mut elements: impl Iterator<Item = Result<Datum, ValueError>>) -> Result<Datum, ValueError> {
     let mut array = postgres::array::Builder::default();
-    elements.try_for_each(|element| array.push(element?).map_err(|error| error.message))?;
+    elements.try_for_each(|element| array.push(element?).map_err(ValueError::from))?;
     Ok(array.finish())
 }
 
-fn parse(text: &str, to: SqlType) -> Result<Datum, String> {
-    postgres::input(text, to, &postgres::UTC).map_err(|error| error.message)
+fn parse(text: &str, to: SqlType) -> Result<Datum, ValueError> {
+    postgres::input(text, to, &postgres::UTC).map_err(ValueError::from)
 }
 
 /// Converts an argument. A string goes to PostgreSQL's input function, except that binary data is
 /// hexadecimal, as it is in results and for the router.
-fn convert(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
+fn convert(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, ValueError> {
     let column_type = to.column_type();
     match (*raw, to) {
         _ if is_null(raw, column_type) => Ok(Datum::Null),
@@ -111,7 +111,7 @@ fn convert(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, String> {
         _ => {
             let datum = Datum::from_column(&value_of(raw, column_type)?, column_type);
             let cast = postgres::cast(datum, column_type.into(), to, Coercion::Explicit, &postgres::UTC);
-            cast.map_err(|error| error.message)
+            cast.map_err(ValueError::from)
         }
     }
 }
@@ -162,6 +162,6 @@ mod tests {
     fn an_array_argument_is_rejected_as_soon_as_it_is_too_large() {
         let text = format!("[{}\"invalid\"]", "1e-999,".repeat(70_000));
         let error = json_argument(&text, SqlType::Decimal.array()).unwrap_err();
-        assert!(error.starts_with("an array would exceed"), "{error}");
+        assert!(error.to_string().starts_with("an array would exceed"), "{error}");
     }
 }

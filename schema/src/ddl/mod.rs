@@ -28,7 +28,9 @@ pub use declare::{Declarations, change_warnings, declarations, declare, declare_
 pub use error::{DdlError, DdlErrorKind, DdlWarning, Position};
 pub use migration::{Migration, migration};
 pub use render::{pack_text, public_statements, render, table_clauses, table_text};
-pub use script::{FindFile, Piece, PieceKind, Source, join_preserving_positions, parse_call, pieces};
+pub use script::{
+    CallSyntaxError, FindFile, Piece, PieceKind, Source, join_preserving_positions, parse_call, pieces,
+};
 pub use tokens::DDL_BYTES_MAX;
 
 use crate::catalog::{Catalog, INTERNAL_PREFIX, TopicSource};

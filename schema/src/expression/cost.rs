@@ -10,6 +10,18 @@ use crate::{
     value::Value,
 };
 
+/// A table whose views and indexes would make writes too expensive.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "the views and indexes of {table} would compute up to {bytes} bytes per row, and the limit is {limit}: \
+     use fewer expressions, shorter literals or narrower columns"
+)]
+pub struct RowCostError {
+    table: String,
+    bytes: u64,
+    limit: u64,
+}
+
 /// Limits on the bytes computed per row: the first for a row with empty strings, the second for a row with
 /// strings of maximum length.
 const ROW_BYTES_MAX: [u64; 2] = [256 << 10, 32 << 20];
@@ -22,16 +34,12 @@ const VALUE_BYTES: u64 = 32;
 ///
 /// # Errors
 /// Returns a message that names the table.
-pub fn check_row_cost(before: &Catalog, after: &Catalog) -> Result<(), String> {
+pub fn check_row_cost(before: &Catalog, after: &Catalog) -> Result<(), RowCostError> {
     for (is_widest, limit) in [false, true].into_iter().zip(ROW_BYTES_MAX) {
         let earlier = row_costs(before, is_widest);
         for (id, bytes) in row_costs(after, is_widest).into_iter().enumerate() {
             if bytes > limit.max(earlier.get(id).copied().unwrap_or(0)) {
-                return Err(format!(
-                    "the views and indexes of {} would compute up to {bytes} bytes per row, and the limit is \
-                     {limit}: use fewer expressions, shorter literals or narrower columns",
-                    after.tables[id].name
-                ));
+                return Err(RowCostError { table: after.tables[id].name.clone(), bytes, limit });
             }
         }
     }

@@ -119,7 +119,7 @@ impl Replay {
     /// Reads all event files and adds them to `files`.
     fn read<'p>(&self, pack: &'p OfflinePack, files: &mut Vec<EventFile>) -> Result<EventLog<'p>> {
         let (policies, catalog) = (pack.registry.policies(), pack.registry.catalog());
-        let key = TokenKey::new(random_secret().as_bytes()).map_err(|error| anyhow!(error))?;
+        let key = TokenKey::new(random_secret().as_bytes())?;
         let (mut log, mut buffer) = (EventLog::new(), Vec::new());
         for (number, (policy, path)) in (0..).zip(self.files()) {
             let (policy, mut file) = (pack.policy(policy)?, EventFile::open(path, &self.options)?);

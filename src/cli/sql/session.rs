@@ -9,7 +9,7 @@ use super::{
     },
     catalog, files,
 };
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use std::{
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
@@ -199,7 +199,7 @@ impl Session {
         let (word, rest) = (piece.word(), piece.rest());
         let tables = match word.as_str() {
             "EXEC" | "EXECUTE" => {
-                let (procedure, values) = ddl::parse_call(rest).map_err(|reason| anyhow!(reason))?;
+                let (procedure, values) = ddl::parse_call(rest)?;
                 self.call(procedure, &values)?
             }
             "EXPLAINPROC" => self.call("@ExplainProc", &[rest.into()])?,

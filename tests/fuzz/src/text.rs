@@ -336,7 +336,8 @@ pub(super) const HTTP_BODY: Decoder = Decoder {
     target: |bytes| {
         let Some((selector, body)) = bytes.split_first() else { return "no procedure".to_string() };
         let procedure = &volt::procedure(*selector).procedure;
-        let parameters = tollgate_api_http::parameters_of_body(body, procedure);
+        let parameters =
+            tollgate_api_http::parameters_of_body(body, procedure).map_err(|error| error.message);
         if let Ok(parameters) = &parameters {
             let mut reader = ParamReader::new(parameters).expect("valid encoded parameters");
             let given = reader.total();

@@ -103,7 +103,10 @@ impl<'a> Directory<'a> {
         let Some(canonical) = keys.iter().find(|it| *it == key).or(keys.first()) else {
             let path = sources.iter().find(|it| it.policy.stores_decisions()).unwrap_or(&sources[0]).path();
             let invalid = format!("invalid {entity_type} key; expected a non-empty {}", path.key_type);
-            return Err(ApiError::parameter("key", path.check_token(key).err().unwrap_or(invalid)));
+            return Err(ApiError::parameter(
+                "key",
+                path.check_token(key).err().map_or(invalid, |error| error.to_string()),
+            ));
         };
         sources.retain(|source| source.key(key).is_some());
         Ok((canonical.clone(), sources))

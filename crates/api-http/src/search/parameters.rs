@@ -137,7 +137,7 @@ impl FilterParams {
                 } else if let Err(remedy) = entity.check_token(&key) {
                     let is_meant =
                         self.entity_type.is_some() || key.bytes().filter(u8::is_ascii_digit).count() >= 8;
-                    warnings.extend(is_meant.then_some(remedy));
+                    warnings.extend(is_meant.then(|| remedy.to_string()));
                 } else {
                     entities.push(format!("{policy_name}.{name}"));
                 }

@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{sync::Arc, time::Duration};
 use tollgate_config::limits;
-use tollgate_node::calls::volt::SystemError;
+use tollgate_node::{calls::volt::SystemError, runtime::snapshot_thread::SnapshotFailure};
 use tollgate_schema::codec::status::Status;
 
 /// Pauses or resumes writes. A pause lasts until writes are resumed or all nodes have stopped.
@@ -47,7 +47,11 @@ pub(super) async fn quiesce(state: &Arc<SystemState>) -> Result<ResultTables, Sy
 pub(super) async fn snapshot_save(state: &Arc<SystemState>) -> Result<ResultTables, SystemError> {
     let context = state.context.clone();
     let outcome = state.context.sql.slots.clone().run(move || context.snapshots.take()).await?;
-    let saved = snapshot_save::SnapshotOutcome { error: outcome.map_err(|error| unavailable(&error))?.err() };
+    if let Err(error @ SnapshotFailure::Stopped) = outcome {
+        return Err(unavailable(&error.into()));
+    }
+
+    let saved = snapshot_save::SnapshotOutcome { error: outcome.err().map(|error| error.to_string()) };
     Ok(snapshot_save::respond(state.context.identity.host_id(), &state.hostname, &saved))
 }
 

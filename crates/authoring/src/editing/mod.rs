@@ -87,22 +87,32 @@ fn quote(text: &str) -> String {
     Value::from(text).to_string()
 }
 
+/// The reason that an edit cannot be applied.
+#[derive(Debug, thiserror::Error)]
+pub enum EditError {
+    #[error("policy {0:.100} does not exist or is not valid TOML")]
+    UnknownPolicy(String),
+    #[error("the edit does not fit the layout of {0}; edit the file instead")]
+    Layout(String),
+    #[error("{0}")]
+    Invalid(String),
+}
+
 /// Applies an edit to the file of a policy. The result is valid TOML, but may not compile.
 ///
 /// # Errors
 ///
 /// Returns a message if the policy or a rule does not exist, or if a new name is invalid or taken.
-pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), String> {
+pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), EditError> {
     let source = PolicyFile::all(files).find(|source| source.policy() == policy);
-    let source = source.ok_or_else(|| format!("policy {policy:.100} does not exist or is not valid TOML"))?;
+    let source = source.ok_or_else(|| EditError::UnknownPolicy(policy.to_string()))?;
     let expanded = source.expand_rules();
     let source = match &expanded {
-        Some(text) => PolicyFile::parse(source.file, text)?,
+        Some(text) => PolicyFile::parse(source.file, text).map_err(EditError::Layout)?,
         None => source,
     };
-    let (file, text) = (source.file.to_string(), edit.apply(&source)?);
-    PolicyFile::parse(&file, &text)
-        .map_err(|error| format!("the edit does not fit the layout of {error}; edit the file instead"))?;
+    let (file, text) = (source.file.to_string(), edit.apply(&source).map_err(EditError::Invalid)?);
+    PolicyFile::parse(&file, &text).map_err(EditError::Layout)?;
     files.insert(file, text);
     Ok(())
 }

@@ -21,7 +21,9 @@ fn policy_texts() -> Vec<String> {
 
 fn edited(text: &str, edit: PolicyEdit) -> Result<String, String> {
     let mut files = Files::from([("p.toml".to_string(), text.to_string())]);
-    apply(&mut files, PolicyFile::parse("", text)?.policy(), &edit).map(|()| files["p.toml"].clone())
+    apply(&mut files, PolicyFile::parse("", text)?.policy(), &edit)
+        .map(|()| files["p.toml"].clone())
+        .map_err(|error| error.to_string())
 }
 
 fn rules(text: &str) -> Vec<(RuleFields, Files)> {

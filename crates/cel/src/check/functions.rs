@@ -266,7 +266,8 @@ impl Checker<'_> {
         if let Some(known) = self.timetables.get(name) {
             return self.node(Node::Resource(*known), Kind::Text, span);
         }
-        let (_, text) = find_file(self.names.files, name).map_err(|error| self.error(span, error))?;
+        let (_, text) =
+            find_file(self.names.files, name).map_err(|error| self.error(span, error.to_string()))?;
         if self.timetables.len() == TIMETABLES_MAX {
             return Err(self.error(span, format!("a policy can use at most {TIMETABLES_MAX} timetables")));
         }

@@ -90,7 +90,7 @@ impl Checker<'_> {
     }
 
     fn lookup_table(&mut self, file: &str, key_kind: Kind, column: &str) -> Result<LookupTable, String> {
-        let (_, text) = find_file(self.names.files, file)?;
+        let (_, text) = find_file(self.names.files, file).map_err(|error| error.to_string())?;
         self.lookup_bytes += text.len();
         if self.lookup_bytes > LOOKUP_BYTES_MAX {
             let limit = LOOKUP_BYTES_MAX >> 20;

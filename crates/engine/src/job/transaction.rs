@@ -152,7 +152,11 @@ impl Job {
         let reply = &self.replies.bytes[start..];
         // Small pipelined calls can have very large replies.
         if reply.len() > limits::UNRESERVED_REPLY_BYTES_MAX {
-            request.batch.sink.reserve_reply(reply.len()).map_err(Abort::Statement)?;
+            request
+                .batch
+                .sink
+                .reserve_reply(reply.len())
+                .map_err(|error| Abort::Statement(error.to_string()))?;
         }
         if let Some((home, key)) = session.filter(|_| !PlantedBug::DuplicateExecution.is_planted()) {
             let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");

@@ -4,7 +4,7 @@
 mod request;
 mod sender;
 
-pub use request::{new_secret, parse_url};
+pub use request::{WebhookUrlError, new_secret, parse_url};
 
 use parking_lot::Mutex;
 use sender::Sender;

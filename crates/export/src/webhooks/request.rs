@@ -10,7 +10,7 @@ use tollgate_casework::webhooks::{
 };
 use tollgate_sys::{
     clock,
-    http_client::{PostClient, Url},
+    http_client::{PostClient, Url, UrlError},
 };
 
 const SECRET_PREFIX: &str = "whsec_";
@@ -22,26 +22,38 @@ pub fn new_secret() -> String {
     format!("{SECRET_PREFIX}{}", STANDARD.encode(clock::secret()))
 }
 
+/// The reason that a URL cannot be the target of a webhook.
+#[derive(Debug, thiserror::Error)]
+pub enum WebhookUrlError {
+    #[error("url must not be longer than {URL_BYTES_MAX} bytes")]
+    TooLong,
+    #[error("url {0}")]
+    Invalid(UrlError),
+    #[error("url must not be a link-local or metadata address")]
+    MetadataAddress,
+}
+
 /// Parses the URL of an endpoint.
 ///
 /// # Errors
 ///
 /// Returns the reason why the URL is not allowed, without quoting it.
-pub fn parse_url(text: &str) -> Result<Url, String> {
+pub fn parse_url(text: &str) -> Result<Url, WebhookUrlError> {
     if text.len() > URL_BYTES_MAX {
-        return Err(format!("url must not be longer than {URL_BYTES_MAX} bytes"));
+        return Err(WebhookUrlError::TooLong);
     }
     // Normalizing reveals addresses that are spelled as a single number.
     let normalized = text.parse::<Url>().and_then(|url| url.to_reqwest()?.as_str().parse::<Url>());
-    match normalized.map_err(|error| format!("url {error}"))? {
-        url if url.is_metadata_service() => Err("url must not be a link-local or metadata address".into()),
+    match normalized.map_err(WebhookUrlError::Invalid)? {
+        url if url.is_metadata_service() => Err(WebhookUrlError::MetadataAddress),
         url => Ok(url),
     }
 }
 
 /// Creates a client for an endpoint.
 pub(super) fn connect(url: &str) -> Result<PostClient, String> {
-    PostClient::new(&parse_url(url)?, TIMEOUT).map_err(|error| error.to_string())
+    PostClient::new(&parse_url(url).map_err(|error| error.to_string())?, TIMEOUT)
+        .map_err(|error| error.to_string())
 }
 
 fn sign(secret: &str, id: &str, timestamp: &str, body: &str) -> String {
@@ -111,7 +123,7 @@ mod tests {
     #[test]
     fn unsafe_urls_are_rejected() {
         for url in ["ftp://a/", "https://me:secret@a/", "http://[fd00:ec2::254]/", "http://2852039166/", ""] {
-            assert!(!parse_url(url).unwrap_err().contains("secret"), "{url}");
+            assert!(!parse_url(url).unwrap_err().to_string().contains("secret"), "{url}");
         }
         assert_eq!(parse_url("https://your-app/hook?token=1").unwrap().query, "token=1");
     }

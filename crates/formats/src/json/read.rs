@@ -182,7 +182,7 @@ fn put(raw: &str, target: ParameterTarget, writer: &mut ParamWriter<'_>) -> Resu
     match (converted, first, target.sql_type) {
         (Err(_), b'{', _) => Err(NESTED_OBJECT.to_owned()),
         (Err(_), b'[', None) => Err(NESTED_ARRAY.to_owned()),
-        (converted, ..) => target.value(&converted?, writer),
+        (converted, ..) => target.value(&converted.map_err(|error| error.to_string())?, writer),
     }
 }
 

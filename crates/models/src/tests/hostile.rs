@@ -5,7 +5,7 @@ use rand::{Rng, SeedableRng, rngs::SmallRng, seq::IndexedRandom};
 
 #[track_caller]
 fn assert_rejected(file: &str, bytes: impl AsRef<[u8]>, expected: &str) {
-    let error = read(file, bytes.as_ref()).map(drop).expect_err(expected);
+    let error = read(file, bytes.as_ref()).map(drop).expect_err(expected).to_string();
     assert!(error.contains(expected), "'{error}' does not contain '{expected}'");
 }
 

@@ -34,7 +34,7 @@ fn scores_match_the_training_library() {
     // The samples check must detect the models that their converter changes.
     let failures = files.iter().filter_map(|file| match (check(file), file.contains("inexact_")) {
         (Ok(_), false) => None,
-        (Err(error), true) if error.contains("rows differ") => None,
+        (Err(error), true) if error.to_string().contains("rows differ") => None,
         (result, _) => Some(format!("{file}: {:?}\n", result.err())),
     });
     let failures: String = failures.collect();
@@ -102,7 +102,7 @@ fn mismatch_suggests_the_option_that_fixes_it() {
     ] {
         let scorer = Scorer { class, missing, ..load(file) };
         let error = samples(file, &scorer).verify(scorer).unwrap_err();
-        assert!(error.contains(remedy), "{error}");
+        assert!(error.to_string().contains(remedy), "{error}");
     }
 }
 
@@ -118,9 +118,11 @@ fn invalid_samples_and_classes_are_rejected() {
         ("a,b,c,d,score\n1,2,3,4,inf", "1 of 1 rows differ"),
     ] {
         let error = Samples::parse(text, &scorer.model).and_then(|it| it.verify(scorer.clone())).unwrap_err();
-        assert!(error.contains(expected), "{error}");
+        assert!(error.to_string().contains(expected), "{error}");
     }
     for class in [None, Some(3)] {
-        assert!(Scorer::new(scorer.model.clone(), class, None).unwrap_err().contains("from 0 to 2"));
+        assert!(
+            Scorer::new(scorer.model.clone(), class, None).unwrap_err().to_string().contains("from 0 to 2")
+        );
     }
 }

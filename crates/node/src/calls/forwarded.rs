@@ -19,6 +19,7 @@ use tollgate_engine::{
     forwarding::{self, Channel, CommittedSteps, FailureWriter, Forwarded},
 };
 use tollgate_procedures::{
+    interrupt::ReservationError,
     system_call::{self, SystemCall},
     tasks::RunShortTaskEverywhere,
 };
@@ -137,7 +138,7 @@ impl ReplySink for Sink {
         self.inner.send(frames, failed, arrivals);
     }
 
-    fn reserve_reply(&self, bytes: usize) -> Result<(), String> {
+    fn reserve_reply(&self, bytes: usize) -> Result<(), ReservationError> {
         self.inner.reserve_reply(bytes)
     }
 

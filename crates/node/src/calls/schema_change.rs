@@ -46,15 +46,15 @@ use tollgate_sys::{
 /// A component that depends on the schema and can veto changes to it.
 pub trait SchemaDependent: Send + Sync {
     /// Returns an error if the component cannot work with these procedures and tables.
-    fn check(&self, registry: &Registry) -> Result<(), String>;
+    fn check(&self, registry: &Registry) -> anyhow::Result<()>;
     /// Notifies the component that `registry` is now active.
     fn on_schema_change(&self, registry: &Registry);
 }
 
 /// Rejects packs with token fields unless the router has the matching token key.
 impl SchemaDependent for CallRouter {
-    fn check(&self, registry: &Registry) -> Result<(), String> {
-        tokens::check(&registry.decision_policies(), self.token_key())
+    fn check(&self, registry: &Registry) -> anyhow::Result<()> {
+        Ok(tokens::check(&registry.decision_policies(), self.token_key())?)
     }
 
     fn on_schema_change(&self, _: &Registry) {}
@@ -483,7 +483,7 @@ impl Planner {
         self.dependents
             .iter()
             .try_for_each(|dependent| dependent.check(&next))
-            .map_err(SchemaRejection::User)?;
+            .map_err(|error| SchemaRejection::User(format!("{error:#}")))?;
         disk_tier::check_schema_change(&self.executors, &self.board, next.catalog())
             .map_err(|error| SchemaRejection::User(error.to_string()))?;
         let is_prepared = change.begin_preparation(self.partitions);

@@ -22,7 +22,7 @@ use tollgate_engine::{
 use tollgate_procedures::{
     Kind,
     builtin::logs::Appended,
-    system_call::{self, Message, SystemCall},
+    system_call::{self, FailedResponse, Message, SystemCall},
 };
 use tollgate_registry::registry::ProcedureId;
 use tollgate_schema::codec::frame::{self, Frame};
@@ -242,7 +242,7 @@ impl CallResults {
     /// Panics if the result has already been taken.
     pub fn take<A: Message>(&mut self, handle: CallHandle<A>) -> Result<A, CallError> {
         let result = self.0[handle.0].take().expect("each result is taken only once");
-        let too_long = |text| Failure::new(FailureKind::Internal, text);
+        let too_long = |FailedResponse(text)| Failure::new(FailureKind::Internal, text);
         result
             .and_then(|frame| system_call::decode_response(frame).map_err(too_long))
             .map_err(CallError::Failed)

@@ -43,7 +43,7 @@ use tollgate_sys::{clock, stop::StopSignal, threads::lower_priority, usage};
 /// A request to the snapshot thread.
 pub enum Request {
     /// Takes a snapshot now and replies with the result.
-    Take(Sender<Result<SnapshotReport, String>>),
+    Take(Sender<Result<SnapshotReport>>),
     /// Lists the partitions that have no snapshot at or after this index.
     ListBehind(u64, oneshot::Sender<Vec<PartitionId>>),
     /// Replaces a partition's state with a snapshot file from another node, which must be at or after
@@ -219,7 +219,7 @@ impl Snapshots {
                 Ok(Request::Stop) | Err(RecvTimeoutError::Disconnected) => return,
                 Ok(Request::Take(reply)) => {
                     // The requester may no longer be waiting.
-                    let _ = reply.send(self.take().map_err(|error| format!("{error:#}")));
+                    let _ = reply.send(self.take());
                 }
                 Ok(Request::ListBehind(index, reply)) => {
                     let all = 0..self.source.config.partitions;
@@ -430,12 +430,21 @@ impl<'a> RateLimiter<'a> {
 #[derive(Clone)]
 pub struct SnapshotTrigger(pub Sender<Request>);
 
+/// The reason that a requested snapshot was not taken.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotFailure {
+    #[error("the snapshot thread has stopped")]
+    Stopped,
+    #[error("{0:#}")]
+    Failed(anyhow::Error),
+}
+
 impl SnapshotTrigger {
-    /// Takes a snapshot of every partition and waits for it. The outer error means that the node is stopping.
-    pub fn take(&self) -> Result<Result<SnapshotReport, String>> {
+    /// Takes a snapshot of every partition and waits for it.
+    pub fn take(&self) -> Result<SnapshotReport, SnapshotFailure> {
         let (reply, taken) = crossbeam::channel::bounded(1);
-        self.0.send(Request::Take(reply)).ok().context("the snapshot thread has stopped")?;
-        taken.recv().context("the snapshot thread has stopped")
+        self.0.send(Request::Take(reply)).map_err(|_| SnapshotFailure::Stopped)?;
+        taken.recv().map_err(|_| SnapshotFailure::Stopped)?.map_err(SnapshotFailure::Failed)
     }
 }
 

@@ -137,7 +137,7 @@ impl Watchdog {
         let pool = self.memory_pool.clone();
         running.interrupt.limit_memory(move || {
             let mut memory = pool.reservation();
-            Box::new(move |bytes| memory.try_resize(bytes).map_err(|error| error.to_string()))
+            Box::new(move |bytes| Ok(memory.try_resize(bytes)?))
         });
         self.watched.lock().push(Watched { running: running.clone(), seen: None, is_canceled: false });
         self.wake();

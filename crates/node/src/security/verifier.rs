@@ -139,10 +139,15 @@ impl From<ScramKeys> for String {
     }
 }
 
-impl TryFrom<String> for ScramKeys {
-    type Error = &'static str;
+/// Stored keys that cannot be parsed.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid SCRAM keys")]
+pub struct InvalidScramKeys;
 
-    fn try_from(text: String) -> Result<ScramKeys, &'static str> {
+impl TryFrom<String> for ScramKeys {
+    type Error = InvalidScramKeys;
+
+    fn try_from(text: String) -> Result<ScramKeys, InvalidScramKeys> {
         let mut parts = text.split([':', '$']);
         let mut read = || {
             let iterations = parts.next()?.parse().ok()?;
@@ -152,7 +157,7 @@ impl TryFrom<String> for ScramKeys {
                 std::iter::from_fn(|| Some(KeyPair { stored: bytes()?, server: bytes()? })).collect();
             (!pairs.is_empty()).then_some(ScramKeys { salt, iterations, pairs })
         };
-        read().ok_or("invalid SCRAM keys")
+        read().ok_or(InvalidScramKeys)
     }
 }
 

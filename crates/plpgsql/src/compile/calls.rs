@@ -32,7 +32,7 @@ impl Compiler<'_> {
     /// Compiles `name(arguments)`, and returns the slots of its result.
     pub(super) fn call(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Slot>> {
         let (first, name) = (cursor.peek(), routine_name(cursor)?);
-        let routine = (self.resolver)(&name).map_err(|reason| error_at(first, reason))?;
+        let routine = (self.resolver)(&name).map_err(|error| error_at(first, error.message))?;
         self.invoke(cursor, first, &routine)
     }
 
@@ -53,13 +53,13 @@ impl Compiler<'_> {
         let results = match (self.resolver)(&name) {
             Ok(routine) => self.invoke(cursor, source[0], &routine)?,
             // With any other qualifier, the name cannot be a built-in function.
-            Err(reason)
+            Err(error)
                 if name.contains('.')
                     && !["pg_catalog.", "information_schema."].iter().any(|it| name.starts_with(it)) =>
             {
-                return Err(error_at(source[0], reason));
+                return Err(error_at(source[0], error.message));
             }
-            Err(reason) => return Ok(Err(Some(reason))),
+            Err(error) => return Ok(Err(Some(error.message))),
         };
         let has_alias = cursor.accept("AS") || cursor.rest.len() == 1;
         let label = if has_alias {

@@ -31,7 +31,7 @@ pub struct Routine {
 }
 
 /// Finds a routine by name, or returns an error message.
-pub type Resolver<'a> = &'a mut dyn FnMut(&str) -> std::result::Result<Routine, String>;
+pub type Resolver<'a> = &'a mut dyn FnMut(&str) -> Result<Routine>;
 
 /// Compiles a procedure against `catalog`.
 ///

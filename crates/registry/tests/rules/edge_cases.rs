@@ -324,7 +324,7 @@ fn numeric_list_entries_are_normalized() {
         let lists = format!("[lists]\nbad = '{column}'");
         let mut database = running(&edited("size > 5", &format!("{column} in lists.bad"), &lists));
         let form = lists::entry_normalizer(database.registry().policies(), "bad", None);
-        assert!(form("abc").is_err_and(|error| error.contains("the list holds values of type")));
+        assert!(form("abc").is_err_and(|error| error.to_string().contains("the list holds values of type")));
         database.add_to_list("bad", &[form(entry).unwrap()]).unwrap();
         assert_eq!([42, 43].map(|size| decide(&mut database, size).0), ["STOP", "PASS"], "{column}");
     }

@@ -331,7 +331,7 @@ fn invalid_format_and_token_settings_are_rejected() {
         &Registry::new().pack(&pack).unwrap().decision_policies(),
         Some(&TokenKey::for_test_cases()),
     );
-    assert!(result.unwrap_err().contains("second of pack bank would store it in plaintext"));
+    assert!(result.unwrap_err().to_string().contains("second of pack bank would store it in plaintext"));
     let [found] = &check_pack(&Registry::new(), &pack).err().unwrap_or_default()[..] else { panic!() };
     assert!(
         found.file == "second.toml"

@@ -200,7 +200,7 @@ impl PolicyCompiler<'_> {
                     Ok(canonical) => self
                         .diagnostics
                         .mistake(at, format!("entry '{entry}' would never match; write '{canonical}'")),
-                    Err(message) => self.diagnostics.mistake(at, message),
+                    Err(error) => self.diagnostics.mistake(at, error.to_string()),
                 }
             }
         }

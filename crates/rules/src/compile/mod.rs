@@ -447,8 +447,8 @@ impl PolicyCompiler<'_> {
         let topic = kafka.topic.get_ref().clone();
         let on_error = kafka.on_error.as_ref().and_then(|word| {
             word.get_ref()
-                .parse()
-                .map_err(|message: String| self.diagnostics.error(word.span().start, message))
+                .parse::<crate::OnError>()
+                .map_err(|error| self.diagnostics.error(word.span().start, error.to_string()))
                 .ok()
         });
         Some(KafkaEndpoint {

@@ -48,14 +48,16 @@ impl ModelCache {
     }
 
     fn get(&self, pack: &PackDef, file: &str) -> Result<Arc<Model>, String> {
-        let (_, text) = find_file(&pack.files, file)?;
+        let (_, text) = find_file(&pack.files, file).map_err(|error| error.to_string())?;
         let mut cache = self.parsed.borrow_mut();
         if cache.len() == MODELS_MAX && !cache.contains_key(file) {
             return Err(format!("too many model files; a pack can have at most {MODELS_MAX}"));
         }
         // Truncate the error, because it may quote an arbitrarily long name from the file.
-        let read =
-            || crate::model_store::resolve(file, text).map_err(|error| format!("{file}: {error:.300}"));
+        let read = || {
+            crate::model_store::resolve(file, text)
+                .map_err(|error| format!("{file}: {:.300}", error.to_string()))
+        };
         cache.entry(file.to_string()).or_insert_with(read).clone()
     }
 }
@@ -141,7 +143,7 @@ impl PolicyCompiler<'_> {
         cache.charge(model.input_names.iter().map(String::len).sum(), 0)?;
         let mut names = model.input_names.clone();
         let samples_file = match &definition.samples {
-            Some(name) => Some(find_file(&pack.files, name.get_ref())?),
+            Some(name) => Some(find_file(&pack.files, name.get_ref()).map_err(|error| error.to_string())?),
             None => find_file(&pack.files, &default_samples(file)).ok(),
         };
         if let Some((name, text)) = samples_file {

@@ -146,7 +146,7 @@ impl PolicyCompiler<'_> {
     ) {
         let (file, text) = match find_file(&self.context.pack.files, table.file.get_ref()) {
             Ok(found) => found,
-            Err(message) => return self.diagnostics.error(table.file.span().start, message),
+            Err(error) => return self.diagnostics.error(table.file.span().start, error.to_string()),
         };
         let is_first = match table.hits.as_ref().map(|hits| (hits.get_ref().as_str(), hits.span().start)) {
             None | Some(("first", _)) => true,

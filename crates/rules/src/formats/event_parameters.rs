@@ -111,9 +111,8 @@ pub(super) fn check_time_and_id(
         values[table.time] = Value::Timestamp(now_us);
     }
     let Value::Timestamp(at_us) = values[table.time] else { unreachable!("the time column is a TIMESTAMP") };
-    let invalid = |position: usize, reason: &str| {
-        ParameterError::value(&table.names[position], position, reason.to_string())
-    };
+    let invalid =
+        |position: usize, reason: &str| ParameterError::value(&table.names[position], position, reason);
     if !TIMES_US.contains(&at_us) {
         return Err(invalid(table.time, &format!("must be within the years 1 to 9998; {UNIT_HINT}")));
     }
@@ -157,6 +156,6 @@ pub(super) fn default_of(table: &EventTable, position: usize, now_us: i64) -> Re
     match &table.parameters[position] {
         _ if table.now_values.contains(&position) => Ok(Value::Timestamp(now_us)),
         parameter if parameter.nullable => Ok(table.defaults[position].clone()),
-        parameter => Err(ParameterError::value(&parameter.name, position, "must not be NULL".to_string())),
+        parameter => Err(ParameterError::value(&parameter.name, position, "must not be NULL")),
     }
 }

@@ -69,7 +69,7 @@ impl Dialect {
     }
 
     /// Overrides the standard layout of a field.
-    pub fn set(&mut self, field: &str, notation: &str) -> Result<(), String> {
+    pub(crate) fn set(&mut self, field: &str, notation: &str) -> Result<(), String> {
         let number = number_of(field).filter(|number| *number != RESPONSE_CODE);
         let number =
             number.ok_or_else(|| format!("invalid field number '{field}'; expected 2 to 128, except 39"))?;

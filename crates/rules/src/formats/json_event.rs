@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use std::{borrow::Cow, cell::Cell};
 use tollgate_procedures::{
     json::{self, Members},
-    parameter::Parameter,
+    parameter::{Parameter, ValueError},
 };
 use tollgate_schema::{
     codec::ParamWriter,
@@ -78,7 +78,9 @@ pub fn convert<'a>(
             continue;
         }
         let value = match found {
-            Some(raw) => value_of(raw, input.conversion, parameter).map_err(member_error)?,
+            Some(raw) => {
+                value_of(raw, input.conversion, parameter).map_err(|error| member_error(error.to_string()))?
+            }
             None if input.conversion == Conversion::Given => Value::from(false),
             None => Value::Null,
         };
@@ -95,7 +97,7 @@ pub fn convert<'a>(
 /// The years 1 to 9999. A timestamp outside this range usually has the wrong unit.
 pub(crate) const YEARS_US: std::ops::Range<i64> = -62_135_596_800_000_000..253_402_300_800_000_000;
 
-pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, String> {
+pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) -> Result<Value, ValueError> {
     let micros = |units_per_second: i64| {
         // Many systems send quoted numbers. Other column types accept them too.
         let digits = raw.strip_prefix('"').and_then(|raw| raw.strip_suffix('"')).unwrap_or(raw);
@@ -107,10 +109,10 @@ pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) ->
                 i64::try_from(number.0 / i128::from(1_000_000 * units_per_second)).ok()
             }
             Some(Value::Float(number)) => Some((number * 1e6 / units_per_second as f64) as i64),
-            _ => return Err("is not a number".to_string()),
+            _ => return Err(ValueError::Invalid("is not a number".to_string())),
         };
         let time = micros.filter(|micros| YEARS_US.contains(micros)).map(Value::Timestamp);
-        time.ok_or_else(|| "is outside the years 1 to 9999; check its unit".to_string())
+        time.ok_or_else(|| ValueError::Invalid("is outside the years 1 to 9999; check its unit".to_string()))
     };
     match reading {
         Conversion::Value => json::value_of(raw, parameter.column_type),
@@ -119,7 +121,7 @@ pub(super) fn value_of(raw: &str, reading: Conversion, parameter: &Parameter) ->
         Conversion::Milliseconds => micros(1000),
         Conversion::Bin => match serde_json::from_str::<Option<String>>(raw) {
             Ok(number) => Ok(number.as_deref().map_or(Value::Null, bin)),
-            Err(_) => Err("must be a string".to_string()),
+            Err(_) => Err(ValueError::Invalid("must be a string".to_string())),
         },
     }
 }

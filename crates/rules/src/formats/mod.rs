@@ -15,7 +15,7 @@ use crate::{
     model::{Conversion, Format, HttpEndpoint, Input, OutputField, Policy, UnknownFields},
 };
 use tollgate_procedures::{
-    parameter::{Parameter, ParameterError},
+    parameter::{Parameter, ParameterError, ValueError},
     transaction::Outcome,
 };
 use tollgate_schema::{codec::ParamWriter, types::Type, value::Value};
@@ -169,11 +169,11 @@ pub fn field_value(
     conversion: Conversion,
     parameter: &Parameter,
     text: Option<&str>,
-) -> Result<Value, String> {
+) -> Result<Value, ValueError> {
     match (conversion, text) {
         (Conversion::Given, text) => Ok(Value::from(text.is_some())),
         (_, None | Some("")) if parameter.nullable => Ok(Value::Null),
-        (_, None | Some("")) => Err("is missing".to_string()),
+        (_, None | Some("")) => Err(ValueError::Missing),
         (Conversion::Bin, Some(text)) => Ok(json_event::bin(text)),
         (_, Some(text @ ("true" | "false"))) if parameter.column_type == Type::TinyInt => {
             Ok(Value::from(text == "true"))
@@ -184,6 +184,6 @@ pub fn field_value(
     }
 }
 
-fn member_error(member: impl ToString, reason: impl Into<String>) -> MessageError {
-    MessageError::Member { member: member.to_string(), reason: reason.into() }
+fn member_error(member: impl ToString, reason: impl ToString) -> MessageError {
+    MessageError::Member { member: member.to_string(), reason: reason.to_string() }
 }

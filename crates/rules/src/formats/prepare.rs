@@ -11,7 +11,7 @@ use super::{
 use crate::model::{Assignment, ComputedInputs, EventTable, INPUT_STEPS, Trigger, is_token};
 use std::borrow::Cow;
 use tollgate_cel::budget;
-use tollgate_procedures::parameter::{ParameterError, value_of};
+use tollgate_procedures::parameter::{ParameterError, ValueError, value_of};
 use tollgate_schema::{
     codec::{ParamReader, ParamWriter, RawParam},
     record::is_of_type,
@@ -34,7 +34,7 @@ pub fn parameters(
     let mut fields = Vec::with_capacity(inputs.fields.len());
     for (position, field) in inputs.fields.iter().enumerate() {
         let value = value_of(&reader.next_param()?.unwrap_or(RawParam::Omitted), field.column_type);
-        fields.push(value.map_err(|reason| field_error(table, position, reason))?);
+        fields.push(value.map_err(|reason| field_error(table, position, reason.to_string()))?);
     }
     reader.finish()?;
     let mut out = Vec::with_capacity(2 * set.len());
@@ -67,7 +67,7 @@ pub fn values(
         if value.is_null() {
             *value = event_parameters::default_of(table, position, now_us)?;
         }
-        bounds.check(value).map_err(|reason| column_error(table, position, reason))?;
+        bounds.check(value).map_err(|reason| column_error(table, position, reason.to_string()))?;
     }
     values.resize(table.names.len(), Value::Null);
     event_parameters::check_time_and_id(table, &mut values, now_us).map(|at_us| (values, at_us))
@@ -118,7 +118,7 @@ fn compute(
         let invalid = |reason| ParameterError::value(&inputs.fields[position].name, position, reason);
         let source = slot.checked_sub(columns).map(|index| &inputs.sources[index]);
         slots[slot] = match (value, source) {
-            (Value::Null, _) if !inputs.fields[position].nullable => Err(invalid("must not be NULL".into()))?,
+            (Value::Null, _) if !inputs.fields[position].nullable => Err(invalid(ValueError::Null))?,
             (Value::Null, Some(source)) => source.default.clone(),
             (Value::Null, None) if table.assignment(slot).is_none() => default_of(table, slot),
             (value, _) => value,

@@ -37,19 +37,30 @@ pub const NO_KEY: &str = "no token key is configured; set token_key_file in the 
 #[derive(Clone)]
 pub struct TokenKey(hmac::Key);
 
+/// The reason that fields cannot be tokenized.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error(
+        "token key must be at least {KEY_BYTES_MIN} bytes long; generate one with `openssl rand -hex 32`"
+    )]
+    ShortKey,
+    #[error("{0}, but {NO_KEY}")]
+    MissingKey(String),
+    /// One policy would store a column in plaintext that another one tokenizes.
+    #[error("{0}")]
+    Plaintext(String),
+}
+
 impl TokenKey {
     /// Creates a key, ignoring leading and trailing whitespace, which editors often add.
     ///
     /// # Errors
     ///
     /// Returns an error if the secret is shorter than 32 bytes.
-    pub fn new(secret: &[u8]) -> Result<TokenKey, String> {
+    pub fn new(secret: &[u8]) -> Result<TokenKey, TokenError> {
         let secret = secret.trim_ascii();
         if secret.len() < KEY_BYTES_MIN {
-            return Err(format!(
-                "token key must be at least {KEY_BYTES_MIN} bytes long; generate one with `openssl rand \
-                 -hex 32`"
-            ));
+            return Err(TokenError::ShortKey);
         }
         Ok(TokenKey(hmac::Key::new(hmac::HMAC_SHA256, secret)))
     }
@@ -101,7 +112,7 @@ pub(super) fn tokenize(
     let mut writer = ParamWriter::new(&mut out);
     for (position, parameter) in declared.iter().enumerate() {
         let Some(raw) = reader.next_param()? else { break };
-        let invalid = |reason: &str| ParameterError::value(&parameter.name, position, reason.to_string());
+        let invalid = |reason: &str| ParameterError::value(&parameter.name, position, reason);
         if is_null(&raw, parameter.column_type) {
             writer.put_null();
         } else if event_table.tokens.contains(&position) {
@@ -112,7 +123,7 @@ pub(super) fn tokenize(
             // Validate here, because the procedure's error would quote the value, which may be a misplaced
             // card number.
             let value = tollgate_procedures::parameter::value_of(&raw, parameter.column_type);
-            writer.put_value(&value.map_err(|reason| invalid(&mask(&reason)))?);
+            writer.put_value(&value.map_err(|reason| invalid(&mask(&reason.to_string())))?);
         }
     }
     reader.finish()?;
@@ -195,12 +206,14 @@ pub fn columns(policies: &Policies, catalog: &Catalog) -> Option<Arc<TokenColumn
 ///
 /// Returns an error if a required key is missing, or if one policy would store in plaintext a column that
 /// another tokenizes.
-pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), String> {
+pub fn check(policies: &Policies, key: Option<&TokenKey>) -> Result<(), TokenError> {
     for policy in policies.iter() {
         if let (None, Some(value)) = (key, policy.event.tokens.first()) {
-            return Err(format!("{}, but {NO_KEY}", token_description(policy, *value)));
+            return Err(TokenError::MissingKey(token_description(policy, *value)));
         }
-        plaintext_conflict(policy, policies).map_or(Ok(()), Err)?;
+        if let Some(conflict) = plaintext_conflict(policy, policies) {
+            return Err(TokenError::Plaintext(conflict));
+        }
     }
     Ok(())
 }

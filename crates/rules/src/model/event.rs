@@ -9,7 +9,7 @@ use super::{
     outputs::{ColumnSource, OutputField},
     text::is_token,
 };
-use tollgate_procedures::parameter::{Parameter, ParameterError};
+use tollgate_procedures::parameter::{Parameter, ParameterError, ValueError};
 use tollgate_schema::{
     catalog::{TableId, Ttl},
     types::{Type, VARCHAR_DEFAULT},
@@ -85,7 +85,7 @@ impl EventTable {
     }
 
     /// Checks the timestamp of a historical event, which can have any age.
-    pub fn check_past_time(&self, at_us: i64, now_us: i64) -> Result<(), String> {
+    pub fn check_past_time(&self, at_us: i64, now_us: i64) -> Result<(), ValueError> {
         TimeBounds { mode: TimeMode::Replay, ..self.time_bounds }.resolve(at_us, now_us).map(drop)
     }
 

@@ -7,6 +7,7 @@ use super::iso;
 use serde::Deserialize;
 use std::ops::Range;
 use tollgate_cel::format_duration;
+use tollgate_procedures::parameter::ValueError;
 use tollgate_schema::value::timestamp::{MICROS_PER_DAY, MICROS_PER_SECOND};
 
 /// The year 1970. A timestamp in seconds or milliseconds falls in this range if it is misread as a smaller
@@ -52,28 +53,28 @@ impl TimeBounds {
     ///
     /// # Errors
     /// Returns a message for the caller if `at_us` is out of bounds.
-    pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, String> {
+    pub(crate) fn resolve(&self, at_us: i64, now_us: i64) -> Result<i64, ValueError> {
         if at_us.saturating_sub(now_us) > self.max_ahead_us {
-            return Err(format!(
+            return Err(ValueError::Invalid(format!(
                 "{} is more than {} ahead of the server's clock ({}); check the sender's clock and time \
                  zone, or raise max_ahead in the policy's [event]",
                 iso(at_us),
                 format_duration(self.max_ahead_us),
                 iso(now_us),
-            ));
+            )));
         }
         let is_old = now_us.saturating_sub(at_us) > self.max_age_us;
         match self.mode {
             _ if is_old && YEAR_1970_US.contains(&at_us) => {
-                Err(format!("{} is not a plausible event time; {UNIT_HINT}", iso(at_us)))
+                Err(ValueError::Invalid(format!("{} is not a plausible event time; {UNIT_HINT}", iso(at_us))))
             }
-            TimeMode::Event | TimeMode::Arrival if is_old => Err(format!(
+            TimeMode::Event | TimeMode::Arrival if is_old => Err(ValueError::Invalid(format!(
                 "{} is more than {} behind the server's clock ({}); raise max_age in the policy's [event], \
                  or set time_mode = \"replay\" to send historical events",
                 iso(at_us),
                 format_duration(self.max_age_us),
                 iso(now_us),
-            )),
+            ))),
             TimeMode::Arrival => Ok(now_us),
             TimeMode::Event | TimeMode::Replay => Ok(at_us),
         }

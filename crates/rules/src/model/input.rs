@@ -2,6 +2,7 @@
 //! the handling of invalid records.
 
 use std::str::FromStr;
+use tollgate_procedures::parameter::ValueError;
 use tollgate_schema::value::{Value, compare};
 
 /// The bounds on a numeric column. They apply to events from all protocols.
@@ -27,26 +28,26 @@ impl InputBounds {
     ///
     /// # Errors
     ///
-    /// Returns a message that states the violated bound.
+    /// Returns an error that states the violated bound.
     #[inline(always)]
-    pub fn check(&self, value: &Value) -> Result<(), String> {
+    pub fn check(&self, value: &Value) -> Result<(), ValueError> {
         if *self == InputBounds::default() { Ok(()) } else { self.compare(value) }
     }
 
-    fn compare(&self, value: &Value) -> Result<(), String> {
+    fn compare(&self, value: &Value) -> Result<(), ValueError> {
         let compare_to = |bound: &i64| match value {
             Value::Null => None,
             Value::BigInt(number) => Some(number.cmp(bound)),
             other => Some(compare(other, &Value::BigInt(*bound))),
         };
         if let Some(above) = self.above.filter(|above| compare_to(above).is_some_and(|it| it.is_le())) {
-            return Err(format!("must be greater than {above}"));
+            return Err(ValueError::Invalid(format!("must be greater than {above}")));
         }
         if let Some(least) = self.at_least.filter(|least| compare_to(least).is_some_and(|it| it.is_lt())) {
-            return Err(format!("must be at least {least}"));
+            return Err(ValueError::Invalid(format!("must be at least {least}")));
         }
         match self.below.filter(|below| compare_to(below).is_some_and(|it| it.is_ge())) {
-            Some(below) => Err(format!("must be less than {below}")),
+            Some(below) => Err(ValueError::Invalid(format!("must be less than {below}"))),
             None => Ok(()),
         }
     }
@@ -64,15 +65,20 @@ pub enum OnError {
     Reject,
 }
 
-impl FromStr for OnError {
-    type Err = String;
+/// An unknown value of `on_error`.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("invalid on_error value '{0}'; expected dlq, skip or reject")]
+pub struct InvalidOnError(String);
 
-    fn from_str(word: &str) -> Result<OnError, String> {
+impl FromStr for OnError {
+    type Err = InvalidOnError;
+
+    fn from_str(word: &str) -> Result<OnError, InvalidOnError> {
         match word {
             "dlq" => Ok(OnError::DeadLetter),
             "skip" => Ok(OnError::Skip),
             "reject" => Ok(OnError::Reject),
-            other => Err(format!("invalid on_error value '{other}'; expected dlq, skip or reject")),
+            other => Err(InvalidOnError(other.to_string())),
         }
     }
 }
@@ -125,7 +131,7 @@ impl Input {
     }
 
     /// Parses a dotted path such as `device.id`, or a conversion such as `seconds(timestamp)`.
-    pub fn parse(text: &str) -> Result<Input, String> {
+    pub(crate) fn parse(text: &str) -> Result<Input, String> {
         let (conversion, path) = match text.strip_suffix(')').and_then(|text| text.split_once('(')) {
             None => (Conversion::Value, text),
             Some((name, path)) => match CONVERSIONS.into_iter().find(|(known, _)| *known == name.trim()) {

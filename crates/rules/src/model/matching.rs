@@ -2,6 +2,7 @@
 
 use super::text::{clip, with_text_of};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+use tollgate_procedures::parameter::ValueError;
 use tollgate_schema::{
     types::Type,
     value::{Value, convert},
@@ -30,10 +31,10 @@ pub enum Matching {
 
 impl Matching {
     /// Returns the canonical form of an entry, or an error if it could never match.
-    pub fn entry(self, text: &str) -> Result<String, String> {
+    pub fn entry(self, text: &str) -> Result<String, ValueError> {
         match self {
             Matching::Prefix if text.chars().count() > PREFIX_CHARACTERS_MAX => {
-                Err(format!("prefix is longer than {PREFIX_CHARACTERS_MAX} characters"))
+                Err(ValueError::Invalid(format!("prefix is longer than {PREFIX_CHARACTERS_MAX} characters")))
             }
             Matching::Exact | Matching::Prefix => Ok(text.to_string()),
             Matching::Network => {
@@ -47,7 +48,9 @@ impl Matching {
                     (bits <= address_bits).then(|| network_of(address, bits))
                 });
                 network.ok_or_else(|| {
-                    format!("invalid network '{text}'; expected CIDR notation such as 10.0.0.0/8")
+                    ValueError::Invalid(format!(
+                        "invalid network '{text}'; expected CIDR notation such as 10.0.0.0/8"
+                    ))
                 })
             }
         }
@@ -64,13 +67,17 @@ impl Matching {
 
     /// Returns the canonical form like [`Matching::entry`], but also normalizes numbers (`0042` becomes `42`)
     /// if the list has a numeric type.
-    pub(crate) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, String> {
+    pub(crate) fn typed_entry(self, text: &str, number_type: Option<Type>) -> Result<String, ValueError> {
         let Some(number_type) = number_type.filter(|_| self == Matching::Exact) else {
             return self.entry(text);
         };
         let number = convert(&Value::from(text.trim()), number_type).ok();
         let entry = number.and_then(|number| with_text_of(&number, str::to_string));
-        entry.ok_or_else(|| format!("invalid entry '{text}': the list holds values of type {number_type}"))
+        entry.ok_or_else(|| {
+            ValueError::Invalid(format!(
+                "invalid entry '{text}': the list holds values of type {number_type}"
+            ))
+        })
     }
 
     /// Returns whether `contains` is true for any entry that would match `value`.

@@ -44,7 +44,7 @@ pub use features::{ComputedOutput, Feature};
 pub(crate) use ids::push_hex;
 pub use ids::{DecisionId, PolicyId, Ruleset, decision_id, hex, parse_id};
 pub use import_defaults::ImportDefaults;
-pub use input::{Conversion, Input, InputBounds, OnError, UnknownFields};
+pub use input::{Conversion, Input, InputBounds, InvalidOnError, OnError, UnknownFields};
 pub use json_message::json_message;
 pub use logic::RuleLogic;
 pub(crate) use logic::{ScanLimitAction, rule_positions};

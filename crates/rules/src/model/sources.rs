@@ -3,7 +3,7 @@
 use super::{computed_inputs::Normalizer, matching::Matching, text::is_token};
 use std::sync::Arc;
 use tollgate_cel::Program;
-use tollgate_procedures::{abort::Abort, builtin, transaction::Tx};
+use tollgate_procedures::{abort::Abort, builtin, parameter::ValueError, transaction::Tx};
 use tollgate_schema::{
     catalog::{Catalog, TableDef, TableId, TableKind, TableOrganization},
     derived::Derived,
@@ -61,9 +61,12 @@ impl EntityPath {
     }
 
     /// Rejects a plaintext key if the entity is tokenized.
-    pub fn check_token(&self, text: &str) -> Result<(), String> {
+    pub fn check_token(&self, text: &str) -> Result<(), ValueError> {
         match self.is_token && !is_token(text) {
-            true => Err(format!("{} keys are tokenized; get the token from POST /api/v1/tokens", self.name)),
+            true => Err(ValueError::Invalid(format!(
+                "{} keys are tokenized; get the token from POST /api/v1/tokens",
+                self.name
+            ))),
             false => Ok(()),
         }
     }
@@ -75,7 +78,7 @@ impl EntityPath {
 
     /// Parses a key without normalizing it.
     pub fn literal_key(&self, text: &str) -> Result<Value, Abort> {
-        self.check_token(text).map_err(Abort::user)?;
+        self.check_token(text).map_err(|error| Abort::user(error.to_string()))?;
         let key = convert(&Value::from(text), self.key_type).ok().filter(|key| *key != Value::Null);
         key.ok_or_else(|| {
             Abort::user(format!("invalid {} key '{text}': expected {}", self.name, self.key_type))

@@ -14,6 +14,7 @@ use tollgate_procedures::{
     Abort, MultiTx,
     callee::{Callee, CalleeResult},
     parameter::Parameter,
+    sql::SqlError,
 };
 use tollgate_schema::{codec::ParamWriter, suggest::did_you_mean, types::Type, value::Value};
 
@@ -25,13 +26,15 @@ pub type SharedTokenKey = Arc<OnceLock<TokenKey>>;
 /// # Errors
 ///
 /// Returns a message that suggests a similar name.
-pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, String> {
+pub fn resolve(policies: &Policies, key: &SharedTokenKey, name: &str) -> Result<Arc<dyn Callee>, SqlError> {
     let callable = policies.iter().filter(|policy| policy.stores_decisions());
     let names =
         callable.flat_map(|policy| [&policy.id.full_name, &policy.trigger.procedure].map(|it| (it, policy)));
     let Some((_, policy)) = names.clone().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
         let hint = did_you_mean(name, names.map(|(known, _)| known.as_str()));
-        return Err(format!("{name} is not a deployed policy, and a procedure can call only policies{hint}"));
+        return Err(SqlError::syntax(format!(
+            "{name} is not a deployed policy, and a procedure can call only policies{hint}"
+        )));
     };
     let columns = policy.outputs.response_columns();
     let columns =

@@ -201,9 +201,7 @@ pub(super) fn home_partition(
     event: &Event,
 ) -> Result<usize, ParameterError> {
     let partition = tx.ring().partition_of_value(&event.values[table.home]).map(usize::from);
-    partition.ok_or_else(|| {
-        ParameterError::value(&table.names[table.home], table.home, "must not be NULL".to_string())
-    })
+    partition.ok_or_else(|| ParameterError::value(&table.names[table.home], table.home, "must not be NULL"))
 }
 
 /// Returns the decision ID for a new event.

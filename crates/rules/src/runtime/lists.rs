@@ -15,6 +15,7 @@ use std::{fmt, ops::Bound};
 use tollgate_procedures::{
     abort::Abort,
     builtin::tables::{Tables, TollgateFormerEntries, TollgateLists, TollgateListsRef},
+    parameter::ValueError,
     procedure::Procedure,
     system_call::{message, system_call},
     transaction::{MultiTx, Tx},
@@ -271,7 +272,7 @@ pub fn entry_normalizer<'k>(
     policies: &Policies,
     list: &str,
     key: Option<&'k TokenKey>,
-) -> impl Fn(&str) -> Result<String, String> + use<'k> {
+) -> impl Fn(&str) -> Result<String, ValueError> + use<'k> {
     let (matching, number_type) = policies.list_format(list).unwrap_or_default();
     let key = key.filter(|_| policies.is_list_tokenized(list));
     let uses = policies.iter().flat_map(|policy| policy.sources.lists.iter().map(move |it| (policy, it)));
@@ -281,7 +282,7 @@ pub fn entry_normalizer<'k>(
         let normalized = normalizers.iter().map(|normalizer| normalizer.apply(entry)).find(|it| it != entry);
         let entry = normalized.as_deref().unwrap_or(entry);
         match key {
-            Some(key) => key.token(entry).ok_or_else(|| INVALID_NUMBER.to_string()),
+            Some(key) => key.token(entry).ok_or_else(|| ValueError::Invalid(INVALID_NUMBER.to_string())),
             None => matching.typed_entry(entry, number_type),
         }
     }

@@ -5,7 +5,7 @@
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 use std::sync::Arc;
-use tollgate_casework::{HistoricalPack, decisions::RulesetFind};
+use tollgate_casework::{HistoricalPack, HistoricalPackError, decisions::RulesetFind};
 use tollgate_node::calls::{
     CallError, models,
     router::CallRouter,
@@ -21,29 +21,39 @@ use tollgate_schema::ddl;
 /// number of decisions in one response, each of which may use a different ruleset.
 const RULESETS_MAX: usize = 4096;
 
+/// The reason that an earlier ruleset is unavailable.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The database could not be read. A retry may succeed.
+    #[error(transparent)]
+    Call(#[from] CallError),
+    #[error("ruleset {0} is not stored")]
+    NotStored(Ruleset),
+    #[error(transparent)]
+    Models(SchemaRejection),
+    #[error("the stored rules no longer compile: {0}")]
+    Compile(HistoricalPackError),
+    #[error(transparent)]
+    Panic(#[from] tokio::task::JoinError),
+}
+
 /// Loads and compiles a stored ruleset, then applies `work` to it on a blocking thread.
-///
-/// # Errors
-///
-/// The outer error is a failed database read. The inner error means that the ruleset is not stored or no
-/// longer compiles.
 pub async fn compile<T: Send + 'static>(
     router: &CallRouter,
     (pack, ruleset): (String, Ruleset),
     work: impl FnOnce(HistoricalPack) -> T + Send + 'static,
-) -> Result<Result<T, String>, CallError> {
+) -> Result<T, LoadError> {
     let stored =
         system::call(router, Some(0), RulesetFind { pack: pack.clone(), ruleset: ruleset.0 }).await?;
-    let Some(stored) = stored else { return Ok(Err(format!("ruleset {ruleset} is not stored"))) };
+    let stored = stored.ok_or(LoadError::NotStored(ruleset))?;
     let _models = match load_models(router, &stored, pack.clone()).await {
         Ok(models) => models,
-        Err(SchemaRejection::Call(error)) => return Err(error),
-        Err(error) => return Ok(Err(error.to_string())),
+        Err(SchemaRejection::Call(error)) => return Err(error.into()),
+        Err(error) => return Err(LoadError::Models(error)),
     };
     let compiled =
         tokio::task::spawn_blocking(move || HistoricalPack::compile(&stored, &pack).map(work)).await;
-    let compiled = compiled.unwrap_or_else(|error| Err(error.to_string()));
-    Ok(compiled.map_err(|error| format!("the stored rules no longer compile: {error}")))
+    compiled?.map_err(LoadError::Compile)
 }
 
 /// Loads the models that a stored version of a pack references.
@@ -78,7 +88,10 @@ impl HistoricalExposures {
             return Ok(cached.clone());
         }
         let exposures = compile(router, version.clone(), |pack| pack.exposures().map(Arc::new).collect());
-        let exposures: Exposures = exposures.await?.unwrap_or_default();
+        let exposures: Exposures = match exposures.await {
+            Err(LoadError::Call(error)) => return Err(error),
+            outcome => outcome.unwrap_or_default(),
+        };
         let mut all = self.0.lock();
         if all.len() >= RULESETS_MAX {
             all.clear();

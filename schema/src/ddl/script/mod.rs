@@ -7,7 +7,7 @@ mod call;
 mod pieces;
 mod source;
 
-pub use call::parse_call;
+pub use call::{CallSyntaxError, parse_call};
 pub use pieces::{Piece, PieceKind, pieces};
 pub use source::{FindFile, Source};
 
