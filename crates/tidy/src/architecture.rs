@@ -64,7 +64,7 @@ fn is_core(source: &Source) -> bool {
 }
 
 /// Returns whether this is a Rust file of a crate that the server is built from.
-fn is_server(source: &Source) -> bool {
+pub(crate) fn is_server(source: &Source) -> bool {
     source.crate_directory().is_some() && !source.is_under(DEVELOPMENT_CRATES)
 }
 

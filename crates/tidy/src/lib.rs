@@ -7,6 +7,7 @@ mod architecture;
 mod book;
 mod dependencies;
 mod documents;
+mod errors;
 mod text;
 
 use std::{
