@@ -2,6 +2,7 @@
 mod backups;
 mod copies;
 mod disk;
+mod full_node;
 mod lists;
 mod network_threads;
 mod readers;

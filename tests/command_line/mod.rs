@@ -3,6 +3,7 @@
 mod conventions;
 mod demo;
 mod features;
+mod new_project;
 mod payments;
 mod tools;
 

@@ -67,7 +67,7 @@ fn every_script_is_listed() {
     let mut files: Vec<String> =
         entries.map(|e| e.unwrap().path().file_stem().unwrap().to_string_lossy().into_owned()).collect();
     files.sort();
-    assert_eq!(files, NAMES, "tests/scripts.rs must list every file in tests/scripts, in alphabetical order");
+    assert_eq!(files, NAMES, "this file must list every file in tests/scripts, in alphabetical order");
 }
 
 /// Returns the server shared by all running scripts. It stops when the last script drops it.

@@ -1,0 +1,5 @@
+//! Engine invariants, snapshots, backup and restore.
+
+mod backup;
+mod invariants;
+mod snapshots;

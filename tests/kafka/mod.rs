@@ -1,0 +1,8 @@
+//! The Kafka port: its protocol, ingestion, retention and metrics. The subdirectories hold the programs that
+//! test it with third-party clients.
+
+mod avro;
+mod exactly_once;
+mod lag;
+mod protocol;
+mod retention;
