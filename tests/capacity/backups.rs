@@ -45,25 +45,19 @@ fn prepare(partitions: u16, dynamic_sections: String) -> Server {
 fn start(sections: String) -> Server {
     let mut server = prepare(4, sections);
     server.restart();
-    post(&server, "/api/v1/packs/p", json!({ "files": { "schema.sql": SCHEMA, "pay.toml": POLICY } }));
-    post(
-        &server,
+    server.post_ok("/api/v1/packs/p", &json!({ "files": { "schema.sql": SCHEMA, "pay.toml": POLICY } }));
+    server.post_ok(
         "/api/v1/lists/watched",
-        json!({ "put": [{ "entry": 0 }, { "entry": 1 }, { "entry": 2 }] }),
+        &json!({ "put": [{ "entry": 0 }, { "entry": 1 }, { "entry": 2 }] }),
     );
     server
-}
-
-fn post(server: &Server, path: &str, body: Json) -> Json {
-    let reply = http::post(server.http, path, "application/json", &body.to_string()).expect("a response");
-    assert_eq!(reply.status, 200, "{}", reply.body);
-    reply.json()
 }
 
 /// Decides or retries payments, and checks that each saw the list and all earlier payments and penalties.
 fn pay(server: &Server, ids: Range<u32>) -> Vec<Json> {
     let decide = |id: u32| {
-        let reply = post(server, "/pay", json!({ "who": (id % 10).to_string(), "id": id, "device": id % 3 }));
+        let reply =
+            server.post_ok("/pay", &json!({ "who": (id % 10).to_string(), "id": id, "device": id % 3 }));
         assert_eq!(reply["reasons"][0], format!("{} {}", id / 3, id / 10), "{reply}");
         reply
     };
@@ -83,7 +77,7 @@ fn answers(server: &Server, count: u32) -> Vec<Json> {
         assert_eq!(reply.expect("a response").status, 200);
     }
     let queries = ["SELECT * FROM pays ORDER BY id", "SELECT * FROM noted ORDER BY who"];
-    let mut all = Vec::from(queries.map(|sql| post(server, "/api/v1/sql", json!({ "sql": sql }))));
+    let mut all = Vec::from(queries.map(|sql| server.post_ok("/api/v1/sql", &json!({ "sql": sql }))));
     for id in 0..count {
         let id = tollgate_rules::hex(&tollgate_rules::decision_id("PAYS", &id.to_string()));
         let reply = http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("a response");
@@ -94,7 +88,7 @@ fn answers(server: &Server, count: u32) -> Vec<Json> {
 }
 
 fn flush(server: &Server) {
-    post(server, "/api/v1/admin/snapshot", json!({}));
+    server.post_ok("/api/v1/admin/snapshot", &json!({}));
 }
 
 fn back_up(server: &Server) -> PathBuf {

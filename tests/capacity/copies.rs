@@ -1,7 +1,7 @@
 //! Entity copies on a real server: backfill from disk, crash recovery and concurrent decisions.
 
 use crate::support::{Server, Settings, http};
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::{net::SocketAddr, ops::Range, thread};
 
 const SCHEMA: &str = "
@@ -24,15 +24,10 @@ const RULE: &str = r#"
     reason = '{earlier}'
     action = 'REVIEW'"#;
 
-fn post(address: SocketAddr, path: &str, body: Json) -> Json {
-    let reply = http::post(address, path, "application/json", &body.to_string()).expect("a response");
-    assert_eq!(reply.status, 200, "{}", reply.body);
-    reply.json()
-}
-
 /// Decides a visit and returns the number of earlier visits with its device.
 fn visit(address: SocketAddr, who: u32, device: u32) -> u32 {
-    let reply = post(address, "/visit", json!({ "who": who, "id": device * 1000 + who, "device": device }));
+    let reply =
+        http::post_ok(address, "/visit", &json!({ "who": who, "id": device * 1000 + who, "device": device }));
     reply["reasons"][0].as_str().and_then(|text| text.parse().ok()).expect("a count")
 }
 
@@ -52,13 +47,17 @@ fn backfill_survives_restart_and_races_have_one_winner() {
         Settings { partitions: 16, sections: "[snapshot]\ninline_bytes = 0", ..Settings::default() };
     let mut server = Server::with(&settings);
     let address = server.http;
-    let sql = |text: &str| post(address, "/api/v1/sql", json!({ "sql": text }));
+    let sql = |text: &str| http::post_ok(address, "/api/v1/sql", &json!({ "sql": text }));
     let deploy = |policy: &str| {
-        post(address, "/api/v1/packs/p", json!({ "files": { "schema.sql": SCHEMA, "visit.toml": policy } }))
+        http::post_ok(
+            address,
+            "/api/v1/packs/p",
+            &json!({ "files": { "schema.sql": SCHEMA, "visit.toml": policy } }),
+        )
     };
     deploy(POLICY);
     sql("INSERT INTO visits SELECT n, -n, MOD(n, 100), NOW FROM GENERATE_SERIES(1, 10000) AS g(n)");
-    post(address, "/api/v1/admin/snapshot", json!({}));
+    http::post_ok(address, "/api/v1/admin/snapshot", &json!({}));
     sql("CREATE INDEX of_device ON visits (device, at)");
     deploy(&format!("{POLICY}{RULE}"));
     server.wait_for_log("building entity copies");
@@ -76,7 +75,7 @@ fn backfill_survives_restart_and_races_have_one_winner() {
     }
     race(address, 100..130, 0);
 
-    post(address, "/api/v1/admin/snapshot", json!({}));
+    http::post_ok(address, "/api/v1/admin/snapshot", &json!({}));
     sql("INSERT INTO visits VALUES (77, 0, 500, NOW)");
     sql("UPDATE visits SET device = 500 WHERE who = 20");
     sql("DELETE FROM visits WHERE id = -21");

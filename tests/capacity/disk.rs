@@ -3,12 +3,10 @@
 use crate::support::{
     Server, Settings,
     cluster::{self, Cluster, run_cli},
-    files,
-    http::{self, Reply},
-    wait,
+    files, http, wait,
 };
 use serde_json::{Value as Json, json};
-use std::{collections::BTreeSet, fs, net::SocketAddr, ops::Range, path::PathBuf};
+use std::{collections::BTreeSet, fs, ops::Range, path::PathBuf};
 
 const SCHEMA: &str = "
     CREATE TABLE pays (account VARCHAR(32) NOT NULL, at TIMESTAMP NOT NULL, id BIGINT NOT NULL);
@@ -31,19 +29,13 @@ fn settings() -> Settings {
     Settings { partitions: 2, sections: "[snapshot]\ninline_bytes = 0\n", ..Settings::default() }
 }
 
-fn post(address: SocketAddr, path: &str, body: &Json) -> Option<Reply> {
-    http::post(address, path, "application/json", &body.to_string()).ok()
-}
-
 /// Sends a request, and retries it while a cluster has no leader.
 fn succeed(server: &Server, path: &str, body: &Json) -> Json {
-    let reply = wait::until(|| post(server.http, path, body).filter(|reply| reply.status != 503)).unwrap();
+    let reply =
+        wait::until(|| http::post_json(server.http, path, body).ok().filter(|reply| reply.status != 503))
+            .unwrap();
     assert_eq!(reply.status, 200, "{path}: {}", reply.body);
     reply.json()
-}
-
-fn sql(server: &Server, text: &str) -> Reply {
-    post(server.http, "/api/v1/sql", &json!({ "sql": text })).unwrap()
 }
 
 fn deploy(server: &Server) {
@@ -80,7 +72,7 @@ fn new_index_on_disk_rows_starts_a_flush() {
     pay(&server, 0..10);
     snapshot(&server);
     let before = data_files(&server);
-    assert_eq!(sql(&server, "CREATE INDEX pays_by_id ON pays (id)").status, 200);
+    assert_eq!(server.http_sql("CREATE INDEX pays_by_id ON pays (id)").status, 200);
     wait::until(|| (!data_files(&server).is_subset(&before)).then_some(())).unwrap();
     assert_rows(&server, "pays", 10);
 }
@@ -91,10 +83,9 @@ fn acknowledged_decisions_survive_kills_during_flushes() {
     deploy(&server);
     for round in 0..5 {
         let address = server.http;
-        let flusher =
-            std::thread::spawn(
-                move || while post(address, "/api/v1/admin/snapshot", &json!({})).is_some() {},
-            );
+        let flusher = std::thread::spawn(move || {
+            while http::post_json(address, "/api/v1/admin/snapshot", &json!({})).is_ok() {}
+        });
         let (before, first) = (data_files(&server), count);
         wait::until(|| {
             pay(&server, count..count + 5);
@@ -197,12 +188,12 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
 #[test]
 fn data_and_log_larger_than_the_memory_limit_are_served() {
     let mut server = Server::with(&Settings { sections: "[limits]\nmemory_bytes = '8GiB'\n", ..settings() });
-    assert_eq!(sql(&server, NOTES).status, 200);
+    assert_eq!(server.http_sql(NOTES).status, 200);
     let add_megabytes = |server: &Server, steps: Range<u64>| {
         for step in steps {
             let series = format!("GENERATE_SERIES({}, {}) AS s(g)", step * 50, step * 50 + 49);
-            let reply =
-                sql(server, &format!("INSERT INTO notes SELECT g, NOW, REPEAT('x', 20000) FROM {series}"));
+            let reply = server
+                .http_sql(&format!("INSERT INTO notes SELECT g, NOW, REPEAT('x', 20000) FROM {series}"));
             assert_eq!(reply.status, 200, "step {step}: {}", reply.body);
         }
     };
@@ -213,7 +204,7 @@ fn data_and_log_larger_than_the_memory_limit_are_served() {
     server.restart();
     add_megabytes(&server, 150..350);
     assert_rows(&server, "notes", 350 * 50);
-    let reply = sql(&server, "CREATE UNIQUE INDEX one_note ON notes (id)");
+    let reply = server.http_sql("CREATE UNIQUE INDEX one_note ON notes (id)");
     assert!(reply.body.contains("back into memory"), "{}", reply.body);
     assert!(!server.log().contains("writes are rejected"));
 }

@@ -14,13 +14,9 @@ const BALLAST: &str = "
     CREATE TABLE notes (id INT NOT NULL, PRIMARY KEY (id));
     PARTITION TABLE notes ON COLUMN id";
 
-fn sql(server: &Server, text: &str) -> Reply {
-    http::post(server.http, "/api/v1/sql", "application/json", &json!({ "sql": text }).to_string()).unwrap()
-}
-
 fn add_ballast(server: &Server, step: u32) -> Reply {
     let series = format!("GENERATE_SERIES({}, {}) AS s(g)", step * 250, step * 250 + 249);
-    sql(server, &format!("INSERT INTO ballast SELECT g, NOW, REPEAT('x', 4000) FROM {series}"))
+    server.http_sql(&format!("INSERT INTO ballast SELECT g, NOW, REPEAT('x', 4000) FROM {series}"))
 }
 
 /// Calls a procedure of `notes` with an idempotency key, and returns the HTTP status.
@@ -39,7 +35,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
     ] {
         let server =
             Server::with(&Settings { sections: "[limits]\nmemory_bytes = '120MiB'", ..Settings::default() });
-        assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
+        assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
         let mut step = 0;
         wait::until(|| {
             step += 1;
@@ -51,7 +47,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
         // The size of a transaction is limited, so rows are deleted in batches.
         let batches = if remedy.starts_with("DELETE") { (step * 250).div_ceil(2000) } else { 1 };
         for _ in 0..batches {
-            let reply = sql(&server, remedy);
+            let reply = server.http_sql(remedy);
             assert_eq!(reply.status, 200, "{remedy}: {}", reply.body);
         }
         wait::until(|| (note(&server, "insert", 2) == 200).then_some(())).expect(remedy);
@@ -62,7 +58,7 @@ fn out_of_memory_node_serves_retries_and_recovers() {
 fn low_disk_node_accepts_only_deletes_and_compacts() {
     let mut server =
         Server::with(&Settings { sections: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
-    assert_eq!((sql(&server, BALLAST).status, note(&server, "insert", 1)), (200, 200));
+    assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
     (0..5).for_each(|step| assert_eq!(add_ballast(&server, step).status, 200));
     server.kill();
     server.change_config("disk_free_bytes = 1", "disk_free_bytes = '1000000GiB'");
@@ -79,12 +75,12 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
         "CREATE INDEX by_time ON ballast (at)",
         "CREATE TABLE other (id INT)",
     ] {
-        assert_eq!(sql(&server, write).status, 503, "{write}");
+        assert_eq!(server.http_sql(write).status, 503, "{write}");
     }
     assert_eq!(
         [("insert", 1), ("insert", 2), ("delete", 1)].map(|(verb, id)| note(&server, verb, id)),
         [200, 503, 200]
     );
-    assert_eq!(sql(&server, "TRUNCATE TABLE ballast").status, 200);
+    assert_eq!(server.http_sql("TRUNCATE TABLE ballast").status, 200);
     wait_until_small("snapshots");
 }

@@ -10,9 +10,7 @@ fn status_and_metrics_show_both_tiers() {
     let mut server =
         Server::with(&Settings { packs, sections: "[snapshot]\ninline_bytes = 0", ..Settings::default() });
     let address = server.http;
-    let post = |path, body: &str| {
-        assert_eq!(http::post(address, path, "application/json", body).unwrap().status, 200)
-    };
+    let post = |path, body: &str| assert_eq!(http::post_json(address, path, body).unwrap().status, 200);
     let checkout = |id: u32| {
         post(
             "/checkout",

@@ -11,7 +11,6 @@
 //! - *Dirty read*: no read may return a write that is missing from the final state.
 //! - *Export*: a stream contains exactly the same writes as the table.
 
-use super::sql;
 use crate::support::{
     Settings,
     cluster::{Cluster, failovers, report},
@@ -78,12 +77,9 @@ fn parties(transfer: u64) -> [u64; 2] {
     [transfer % ACCOUNTS, transfer * 7 / 3 % ACCOUNTS]
 }
 
-fn post(node: SocketAddr, path: &str, body: &Json) -> Option<http::Reply> {
-    http::post(node, path, "application/json", &body.to_string()).ok()
-}
-
 fn call(node: SocketAddr, procedure: &str, parameters: &[u64]) -> Option<http::Reply> {
-    post(node, &format!("/api/v1/procedures/{procedure}"), &json!({ "parameters": parameters }))
+    http::post_json(node, &format!("/api/v1/procedures/{procedure}"), &json!({ "parameters": parameters }))
+        .ok()
 }
 
 fn write(node: SocketAddr, register: Option<u64>, number: u64) -> Outcome {
@@ -101,8 +97,9 @@ fn write(node: SocketAddr, register: Option<u64>, number: u64) -> Outcome {
 
 /// Runs the queries on one read snapshot and returns the first column of each result.
 fn columns(node: SocketAddr, queries: &str) -> Option<Vec<Vec<i64>>> {
-    let response =
-        post(node, "/api/v1/sql", &json!({ "sql": queries })).filter(|reply| reply.status == 200)?;
+    let response = http::post_json(node, "/api/v1/sql", &json!({ "sql": queries }))
+        .ok()
+        .filter(|reply| reply.status == 200)?;
     let column = |result: &Json| result["rows"].as_array()?.iter().map(|row| row[0].as_i64()).collect();
     serde_json::from_str::<Json>(&response.body).ok()?["results"].as_array()?.iter().map(column).collect()
 }
@@ -197,10 +194,10 @@ fn strictly_serializable_under_disk_and_clock_faults() {
 /// Runs the workload and checks its history. `inject_fault` receives the round number and a function that
 /// waits for more writes to commit.
 fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Cluster, usize, &dyn Fn())) {
-    sql(&cluster.nodes[0], SCHEMA);
+    cluster.nodes[0].volt_sql(SCHEMA);
     (0..ACCOUNTS)
-        .for_each(|id| drop(sql(&cluster.nodes[0], &format!("INSERT INTO accounts VALUES ({id}, 0)"))));
-    sql(&cluster.nodes[0], "INSERT INTO tally VALUES (0, 0)");
+        .for_each(|id| drop(cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)"))));
+    cluster.nodes[0].volt_sql("INSERT INTO tally VALUES (0, 0)");
     let (clock, done, should_stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
     let client = |node: SocketAddr, reads: bool| {
         let mut calls = Vec::new();

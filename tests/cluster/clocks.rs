@@ -1,6 +1,5 @@
 //! Jumps of the system clock affect neither transaction times nor expiry until they are accepted.
 
-use super::sql;
 use crate::support::{
     Server,
     cluster::{Cluster, report},
@@ -16,12 +15,12 @@ const DAY_US: i64 = 86_400_000_000;
 
 /// Inserts a row and returns its time.
 fn insert(node: &Server) -> i64 {
-    sql(node, "INSERT INTO events VALUES (1, NOW)");
-    sql(node, "SELECT SINCE_EPOCH(MICROS, MAX(at)) FROM events").unwrap().as_integer().unwrap()
+    node.volt_sql("INSERT INTO events VALUES (1, NOW)");
+    node.volt_sql("SELECT SINCE_EPOCH(MICROS, MAX(at)) FROM events").unwrap().as_integer().unwrap()
 }
 
 fn has_rows(node: &Server, count: i64) -> bool {
-    sql(node, "SELECT COUNT(*) FROM events") == Some(Value::BigInt(count))
+    node.volt_sql("SELECT COUNT(*) FROM events") == Some(Value::BigInt(count))
 }
 
 fn wait_for_jump(node: &Server, seconds: i64) {
@@ -30,14 +29,14 @@ fn wait_for_jump(node: &Server, seconds: i64) {
 }
 
 fn accept(node: &Server) {
-    let reply = http::post(node.http, "/api/v1/admin/accept-clock", "application/json", "").unwrap();
+    let reply = node.post("/api/v1/admin/accept-clock", "");
     assert_eq!(reply.json()["step_seconds"], 172_800, "{}", reply.body);
 }
 
 #[test]
 fn cluster_wide_clock_jump_is_ignored_until_accepted() {
     let mut cluster = Cluster::start(&faults::settings());
-    sql(&cluster.nodes[0], SCHEMA);
+    cluster.nodes[0].volt_sql(SCHEMA);
     let tomorrow_us = insert(&cluster.nodes[0]) + DAY_US;
     for node in &cluster.nodes {
         faults::set(node, Fault::ClockAhead);
@@ -62,7 +61,7 @@ fn cluster_wide_clock_jump_is_ignored_until_accepted() {
 #[test]
 fn restart_does_not_accept_clock_jump() {
     let mut node = Server::with(&faults::settings());
-    sql(&node, SCHEMA);
+    node.volt_sql(SCHEMA);
     faults::set(&node, Fault::ClockAhead);
     accept(&node);
     let before_us = insert(&node);

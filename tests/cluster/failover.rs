@@ -1,6 +1,6 @@
 //! Client-visible behavior when the leader is killed, paused, stopped or isolated.
 
-use super::{load, sql, tap, verify, wait_for_decisions};
+use super::{load, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, failovers, report, run_cli, transfer},
@@ -57,7 +57,7 @@ fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
     assert_eq!(response(&cluster.nodes[third], "a"), first_response);
     cluster.nodes[leader].resume();
     let leader = cluster.leader();
-    assert_eq!(sql(&cluster.nodes[leader], "SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
+    assert_eq!(cluster.nodes[leader].volt_sql("SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
 
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
     let isolated = &cluster.nodes[leader];
@@ -68,10 +68,7 @@ fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
     let rejected = enter(isolated, "c");
     assert_eq!((rejected.status, &rejected.json()["error"]["code"]), (503, &"no_leader".into()));
     assert_eq!(http::get(isolated.http, "/api/v1/health").unwrap().status, 503);
-    assert_eq!(
-        http::post(isolated.http, "/api/v1/admin/backup", "application/json", "{}").unwrap().status,
-        503
-    );
+    assert_eq!(isolated.post("/api/v1/admin/backup", "{}").status, 503);
     run_cli(isolated, &["backup", "copy", "--without-leader"]);
 }
 
@@ -114,7 +111,7 @@ fn isolated_leader_does_not_serve_cached_metadata() {
     let mut connection = node.connect();
     // The leader cannot rule out that the followers have elected a new leader and changed the schema.
     (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
-    let post = |path, body| http::post(node.http, path, "application/json", body);
+    let post = |path, body| http::post_json(node.http, path, body);
     std::thread::scope(|scope| {
         let replies = [
             scope.spawn(|| http::get(node.http, "/api/v1/packs")),

@@ -1,6 +1,6 @@
 //! Requests that a follower serves locally: statistics, and bounded-staleness reads with or without a leader.
 
-use super::{CARDS, load, sql};
+use super::{CARDS, load};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, report, run_cli},
@@ -21,8 +21,8 @@ fn follower_serves_reads_within_max_age() {
     let mut cluster = Cluster::start(&Settings { partitions: 2, ..Settings::default() });
     let ddl = "CREATE TABLE t (id INTEGER NOT NULL, PRIMARY KEY (id)); PARTITION TABLE t ON COLUMN id;
         CREATE STREAM s PARTITION ON COLUMN id (id INTEGER NOT NULL)";
-    sql(&cluster.nodes[0], ddl);
-    sql(&cluster.nodes[0], "INSERT INTO t VALUES (1), (2), (3), (4); INSERT INTO s SELECT id FROM t");
+    cluster.nodes[0].volt_sql(ddl);
+    cluster.nodes[0].volt_sql("INSERT INTO t VALUES (1), (2), (3), (4); INSERT INTO s SELECT id FROM t");
     let leader = cluster.leader();
     let [follower, other] = [1, 2].map(|offset| (leader + offset) % 3);
     let node = &cluster.nodes[follower];
@@ -36,7 +36,7 @@ fn follower_serves_reads_within_max_age() {
     for node in &cluster.nodes {
         assert_eq!(query(node, HOUR, "DELETE FROM t").status, 422);
         let delete = r#"{"sql": "DELETE FROM t"}"#;
-        let rejected = http::post(node.http, "/api/v1/sql?dry_run=true", "application/json", delete).unwrap();
+        let rejected = node.post("/api/v1/sql?dry_run=true", delete);
         assert_eq!(rejected.json()["error"]["parameter"], "dry_run");
         assert_eq!(query(node, "soon", "SELECT 1").json()["error"]["parameter"], "Max-Age-Ms");
     }
@@ -62,8 +62,7 @@ fn newly_joined_node_requires_authentication() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
     let user = r#"{"password": "long enough to be one", "roles": ["admin"]}"#;
-    let created =
-        http::post(cluster.nodes[leader].http, "/api/v1/users/ann", "application/json", user).unwrap();
+    let created = cluster.nodes[leader].post("/api/v1/users/ann", user);
     assert!(created.status < 300, "{}", created.body);
     let node = &mut cluster.nodes[(leader + 1) % 3];
     let (headers, body) =

@@ -1,7 +1,7 @@
 //! Clients of a follower do not notice a failover. A request that may have caused the leader to fail is not
 //! resubmitted to the new leader.
 
-use super::{load, sql};
+use super::load;
 use crate::{
     support::{
         Server, Settings,
@@ -62,7 +62,7 @@ fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_ro
 
 fn post(address: SocketAddr, path: &'static str, body: String) -> Deposit {
     Box::new(move || {
-        let reply = http::post(address, path, "application/json", &body).unwrap();
+        let reply = http::post_json(address, path, &body).unwrap();
         assert_eq!(reply.status, 200, "{}", reply.body);
         1
     })
@@ -146,7 +146,7 @@ fn forwarded_writes_apply_once_when_the_leader_is_paused() {
     assert_invisible(Cluster::start(&Settings::default()), |cluster, leader| {
         cluster.nodes[leader].pause();
         cluster.wait_for_successor(leader);
-        sql(&cluster.nodes[(leader + 1) % 3], "SELECT COUNT(*) FROM cards");
+        cluster.nodes[(leader + 1) % 3].volt_sql("SELECT COUNT(*) FROM cards");
         cluster.nodes[leader].resume();
         cluster.leader();
     });

@@ -1,6 +1,6 @@
 //! Schemas, rules, topics, consumer groups, exports and backups survive a change of leader.
 
-use super::{CARDS, load, sql};
+use super::{CARDS, load};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, failovers, report, run_cli, transfer},
@@ -13,19 +13,13 @@ use rdkafka::{
     consumer::{BaseConsumer, CommitMode, Consumer},
     producer::{BaseProducer, BaseRecord, Producer},
 };
-use serde_json::{Value as Json, json};
+use serde_json::json;
 use std::{collections::BTreeSet, fs, path::PathBuf, time::Duration};
 use tollgate_protocol::kafka::messages::{
     Request, Response,
     list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic},
 };
 use tollgate_schema::value::Value;
-
-fn post(node: &Server, path: &str, body: &Json) -> Json {
-    let reply = http::post(node.http, path, "application/json", &body.to_string()).unwrap();
-    assert_eq!(reply.status, 200, "{}", reply.body);
-    reply.json()
-}
 
 #[test]
 fn schemas_and_rules_survive_leader_changes_and_restore() {
@@ -41,12 +35,12 @@ fn schemas_and_rules_survive_leader_changes_and_restore() {
         // The device is in a different partition from most players.
         let claim = json!({ "player_id": round, "claim_id": round.to_string(), "bonus": "welcome", "device_id": "d" });
         assert_eq!(
-            post(node, "/api/v1/bonus/claims", &claim)["action"],
+            node.post_ok("/api/v1/bonus/claims", &claim)["action"],
             if round == 0 { "GRANT" } else { "REFUSE" }
         );
-        sql(node, &format!("ALTER TABLE cards ADD COLUMN c{round} INTEGER DEFAULT 1"));
+        node.volt_sql(&format!("ALTER TABLE cards ADD COLUMN c{round} INTEGER DEFAULT 1"));
         assert_eq!(http::get(node.http, "/subjects").unwrap().json().as_array().unwrap().len(), round);
-        post(node, &format!("/subjects/s{round}/versions"), &json!({ "schema": "\"int\"" }));
+        node.post_ok(&format!("/subjects/s{round}/versions"), &json!({ "schema": "\"int\"" }));
     }
     cluster.fail_over();
     // The first node's log includes the membership changes. The second node's log starts after the snapshots
@@ -56,7 +50,7 @@ fn schemas_and_rules_survive_leader_changes_and_restore() {
         let mut restored = Server::prepare(&Settings::default());
         programs::run(node.command(&["restore", "copy", "--data-dir"]).arg(restored.data_directory()));
         restored.restart();
-        assert_eq!(sql(&restored, "SELECT SUM(c3) FROM cards"), Some(Value::BigInt(CARDS.into())));
+        assert_eq!(restored.volt_sql("SELECT SUM(c3) FROM cards"), Some(Value::BigInt(CARDS.into())));
     }
 }
 
@@ -76,7 +70,7 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
     for leader in ["1", "2"] {
         cluster.leader();
         transfer(&cluster.nodes[0], leader);
-        sql(&cluster.nodes[0], &format!("INSERT INTO own VALUES ({leader}, 'longer than two')"));
+        cluster.nodes[0].volt_sql(&format!("INSERT INTO own VALUES ({leader}, 'longer than two')"));
     }
     assert_eq!(report(&cluster.nodes[1]).nodes[1].differs_in, ["schema and packs"]);
 
@@ -86,7 +80,7 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
     cluster.nodes[1].restart();
     cluster.leader();
     transfer(&cluster.nodes[0], "1");
-    assert_eq!(sql(&cluster.nodes[0], "SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
+    assert_eq!(cluster.nodes[0].volt_sql("SELECT COUNT(*) FROM own"), Some(Value::BigInt(2)));
     let warnings = report(&cluster.nodes[1]).nodes[0].view.warnings.concat();
     assert!(warnings.starts_with("the schema was not changed"), "{warnings}");
 }
@@ -115,7 +109,7 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     let action_under = |cluster: &mut Cluster, leader: &str| {
         cluster.leader();
         transfer(&cluster.nodes[0], leader);
-        post(&cluster.nodes[0], "/visit", &json!({ "k": 1 }))["action"].clone()
+        cluster.nodes[0].post_ok("/visit", &json!({ "k": 1 }))["action"].clone()
     };
     cluster.nodes.iter().for_each(|node| drop(write(pack_directory(node), "PASS")));
     cluster.bootstrap();
@@ -147,7 +141,7 @@ fn pending_pack_files_do_not_replace_later_deployment() {
     assert_eq!(action_under(&mut cluster, "0"), "REJECT");
     restart_with_action(&mut cluster, 1, "PASS");
     let passes = || {
-        let reply = http::post(cluster.nodes[0].http, "/visit", "application/json", r#"{ "k": 1 }"#).ok()?;
+        let reply = http::post_json(cluster.nodes[0].http, "/visit", r#"{ "k": 1 }"#).ok()?;
         (reply.json()["action"] == "PASS").then_some(())
     };
     wait::until(passes).expect("the files are activated without a failover");
@@ -158,7 +152,7 @@ fn export_starts_without_failover_once_all_nodes_configure_it() {
     let (mut cluster, lake) = (Cluster::start(&Settings::default()), tempfile::tempdir().unwrap());
     load(&cluster.nodes[0]);
     let recharge = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } });
-    post(&cluster.nodes[0], "/api/v1/procedures/RechargeCard", &recharge);
+    cluster.nodes[0].post_ok("/api/v1/procedures/RechargeCard", &recharge);
     let export = format!(
         "[[export]]\nname = 'lake'\nto = {:?}\nstreams = ['CARD_ALERT_EXPORT']\nevery_ms = '1s'\n[cluster]",
         lake.path()
@@ -211,7 +205,7 @@ fn producer_and_consumer_group_survive_failovers() {
         assert!(has_all.is_some(), "{} alerts in round {round}", read.len());
     }
     let cents = i64::from(CARDS) * 100_000 + (failovers * RECORDS) as i64;
-    assert_eq!(sql(&cluster.nodes[2], "SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
+    assert_eq!(cluster.nodes[2].volt_sql("SELECT SUM(balance) FROM cards"), Some(Value::BigInt(cents)));
 }
 
 #[test]
@@ -237,9 +231,7 @@ fn pause_persists_across_failovers() {
     let mut cluster = Cluster::start(&Settings::default());
     load(&cluster.nodes[0]);
     let body = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } }).to_string();
-    let recharge = |node: &Server| {
-        http::post(node.http, "/api/v1/procedures/RechargeCard", "application/json", &body).unwrap()
-    };
+    let recharge = |node: &Server| node.post("/api/v1/procedures/RechargeCard", &body);
     line::succeed(&mut cluster.nodes[1].connect(), "@Pause", &[]);
     for _ in 0..2 {
         cluster.fail_over();

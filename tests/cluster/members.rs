@@ -1,6 +1,6 @@
 //! Cluster membership: joining, disk loss, node replacement and removal, and rejected joins.
 
-use super::{load, sql, tap, verify, wait_for_decisions};
+use super::{load, tap, verify, wait_for_decisions};
 use crate::support::{
     Server, Settings,
     cluster::{Cluster, report, run_cli, transfer},
@@ -112,7 +112,7 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
 
     cluster.nodes[2].restart();
     cluster.leader();
-    sql(&cluster.nodes[0], DDL);
+    cluster.nodes[0].volt_sql(DDL);
     assert!(status_of(&cluster.nodes[0]).contains(", cluster version 10):"));
 }
 
@@ -154,7 +154,7 @@ fn stale_copy_of_member_directory_is_detected() {
         let notice = b"skipped: the stale member copy test requires a file system with creation times\n";
         return std::io::Write::write_all(&mut std::io::stderr(), notice).unwrap();
     }
-    sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
+    cluster.nodes[0].volt_sql("CREATE TABLE t (id INTEGER)");
     let leader = cluster.leader();
     let [absent, copied] = [1, 2].map(|offset| (leader + offset) % 3);
     let (directory, old) = (cluster.nodes[copied].data_directory(), scratch.path().join("old"));
@@ -164,7 +164,7 @@ fn stale_copy_of_member_directory_is_detected() {
     copy(&directory, &old);
     cluster.nodes[copied].restart();
     cluster.nodes[absent].kill();
-    (0..20).for_each(|id| drop(sql(&cluster.nodes[leader], &format!("INSERT INTO t VALUES ({id})"))));
+    (0..20).for_each(|id| drop(cluster.nodes[leader].volt_sql(&format!("INSERT INTO t VALUES ({id})"))));
     [leader, copied].into_iter().for_each(|node| cluster.nodes[node].kill());
 
     // Files that exist in both directories are overwritten in place.
@@ -187,8 +187,8 @@ fn stale_copy_of_member_directory_is_detected() {
 fn member_with_truncated_log_does_not_start() {
     let mut cluster = Cluster::start(&Settings::default());
     let leader = cluster.leader();
-    sql(&cluster.nodes[leader], "CREATE TABLE t (text VARCHAR(99))");
-    sql(&cluster.nodes[leader], "INSERT INTO t VALUES ('the last decision')");
+    cluster.nodes[leader].volt_sql("CREATE TABLE t (text VARCHAR(99))");
+    cluster.nodes[leader].volt_sql("INSERT INTO t VALUES ('the last decision')");
     let committed = report(&cluster.nodes[leader]).nodes[0].view.committed_index;
     let node = &mut cluster.nodes[(leader + 1) % 3];
     let recorded_index =
@@ -238,7 +238,7 @@ fn restore(node: &mut Server) {
 fn restored_member_requires_init_and_supersedes_old_members() {
     const SUPERSEDED: &str = "was superseded by cluster epoch";
     let mut cluster = Cluster::start(&Settings::default());
-    sql(&cluster.nodes[0], "CREATE TABLE t (id INTEGER)");
+    cluster.nodes[0].volt_sql("CREATE TABLE t (id INTEGER)");
     transfer(&cluster.nodes[0], "0");
     let [running, returning, restored] = &mut cluster.nodes[..] else { panic!("expected three nodes") };
     restore(restored);
@@ -264,7 +264,7 @@ fn restored_member_requires_init_and_supersedes_old_members() {
     }
     cluster.nodes.iter_mut().for_each(Server::spawn);
     cluster.leader();
-    sql(&cluster.nodes[0], "INSERT INTO t VALUES (1)");
+    cluster.nodes[0].volt_sql("INSERT INTO t VALUES (1)");
 }
 
 /// Returns a stopped standalone node with a flipped bit in a log record. `snapshots` is the number of
@@ -274,14 +274,11 @@ fn node_with_corrupt_record(snapshots: i64) -> Server {
         dynamic_sections: "[log]\nsegment_bytes = \"1MiB\"\n".into(),
         ..Settings::default()
     });
-    sql(&node, "CREATE TABLE t (text VARCHAR(99))");
-    sql(&node, "INSERT INTO t VALUES ('the last decision')");
+    node.volt_sql("CREATE TABLE t (text VARCHAR(99))");
+    node.volt_sql("INSERT INTO t VALUES ('the last decision')");
     for _ in 0..snapshots {
-        assert_eq!(
-            http::post(node.http, "/api/v1/admin/snapshot", "application/json", "{}").unwrap().status,
-            200
-        );
-        sql(&node, "INSERT INTO t VALUES ('later')");
+        assert_eq!(node.post("/api/v1/admin/snapshot", "{}").status, 200);
+        node.volt_sql("INSERT INTO t VALUES ('later')");
     }
     assert!(node.stop().success());
     let (path, at) = last_decision(&node).expect("the record is in the log");
@@ -300,7 +297,7 @@ fn corrupt_log_record_is_tolerated_only_if_snapshot_covers_it() {
         wait_for_log(&node, "discarding corrupt log records");
         restore(&mut node);
         node.restart();
-        assert_eq!(sql(&node, "SELECT COUNT(*) FROM t"), Some(Value::BigInt(snapshots + 1)));
+        assert_eq!(node.volt_sql("SELECT COUNT(*) FROM t"), Some(Value::BigInt(snapshots + 1)));
     }
 }
 
@@ -310,8 +307,7 @@ fn removal_is_rejected_right_after_another_node_fails() {
     let leader = cluster.leader();
     cluster.nodes[(leader + 1) % 3].pause();
     let removal = format!(r#"{{"node": "{}"}}"#, (leader + 2) % 3);
-    let reply =
-        http::post(cluster.nodes[leader].http, "/api/v1/cluster/remove", "application/json", &removal);
+    let reply = http::post_json(cluster.nodes[leader].http, "/api/v1/cluster/remove", &removal);
     let body = reply.unwrap().body;
     assert!(body.contains("without a quorum"), "{body}");
 }

@@ -12,7 +12,6 @@ mod stalls;
 
 use crate::support::{Server, cluster::Cluster, line, wait};
 use tollgate_loadgen::audit::Audit;
-use tollgate_schema::value::Value;
 
 const CARDS: i32 = 20;
 
@@ -37,8 +36,4 @@ fn verify(mut audit: Audit, cluster: &mut Cluster) {
     let leader = cluster.leader();
     let findings = audit.verify(&cluster.nodes[leader].volt.into()).unwrap();
     assert!(findings.is_consistent() && findings.found > 0, "{findings:?}");
-}
-
-fn sql(node: &Server, text: &str) -> Option<Value> {
-    line::succeed(&mut node.connect(), "@AdHoc", &[Value::Varchar(text.to_string())])
 }

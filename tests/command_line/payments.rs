@@ -66,8 +66,7 @@ fn deploy(server: SocketAddr, pack_directory: &Path, from: &str, to: &str) {
         (name, Value::from(fs::read_to_string(path).expect("valid UTF-8").replace(from, to)))
     });
     let body = json!({ "files": files.collect::<serde_json::Map<_, _>>(), "skip_tests": true }).to_string();
-    let reply =
-        http::post(server, "/api/v1/packs/payments_pack", "application/json", &body).expect("a response");
+    let reply = http::post_json(server, "/api/v1/packs/payments_pack", &body).expect("a response");
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 

@@ -209,7 +209,7 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
                 "SELECT id FROM {format}_{table} WHERE at = '2026-03-02 10:00:00.25' AND amount = 12.5 \
                  AND device_os = 'linux' AND {condition}"
             );
-            let found = line::succeed(&mut server.connect(), "@AdHoc", &[query.as_str().into()]);
+            let found = server.volt_sql(&query);
             assert_eq!(found, Some(Value::BigInt(7)), "{query}");
         }
     }

@@ -109,10 +109,7 @@ impl Cards {
 }
 
 fn snapshot(server: &Server) {
-    assert_eq!(
-        http::post(server.http, "/api/v1/admin/snapshot", "application/json", "").unwrap().status,
-        200
-    );
+    assert_eq!(server.post("/api/v1/admin/snapshot", "").status, 200);
 }
 
 fn metric(server: &Server, name: &str) -> Option<f64> {

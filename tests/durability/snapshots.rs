@@ -1,7 +1,7 @@
 //! Snapshots of a running server: recovery from corrupt snapshots, log compaction, and database identity
 //! checks.
 
-use crate::support::{Server, http, line, wait};
+use crate::support::{Server, ad_hoc, http, line, wait};
 use std::{
     collections::BTreeMap,
     fs,
@@ -12,7 +12,7 @@ use tollgate_schema::value::Value;
 const CARDS: i32 = 40;
 
 fn take_snapshot(server: &Server) {
-    let reply = http::post(server.http, "/api/v1/admin/snapshot", "application/json", "").unwrap();
+    let reply = server.post("/api/v1/admin/snapshot", "");
     assert_eq!(reply.status, 200, "{}", reply.body);
 }
 
@@ -30,7 +30,7 @@ fn sums(server: &Server) -> Vec<Option<Value>> {
     let mut connection = server.connect();
     let queries =
         ["SELECT SUM(balance) FROM cards", "SELECT SUM(rechargecount) FROM card_export_stats"].into_iter();
-    queries.map(|sql| line::succeed(&mut connection, "@AdHoc", &[Value::Varchar(sql.to_string())])).collect()
+    queries.map(|sql| ad_hoc::value(&mut connection, sql)).collect()
 }
 
 fn files(directory: &Path, suffix: &str) -> Vec<PathBuf> {

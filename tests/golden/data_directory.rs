@@ -3,7 +3,7 @@
 //! `backup/` holds an identity, snapshots and a log. It contains timestamps, so it is regenerated only if you
 //! delete it first. A development build wrote the files in `unsupported/`.
 
-use crate::support::{Server, Settings, http, node::config};
+use crate::support::{Server, Settings, ad_hoc, http, node::config};
 use std::{
     collections::BTreeMap,
     fs::{self, Permissions},
@@ -45,9 +45,7 @@ fn start(data: &Path) -> Node {
 /// Runs a statement and returns the first column of its result.
 fn sql(node: &Node, text: &str) -> Vec<String> {
     let mut connection = Connection::open(&node.volt_address.into()).unwrap();
-    let response = connection.call("@AdHoc", &[text.into()]).unwrap();
-    assert!(response.is_success(), "{}", response.status_text);
-    response.into_first_table().rows.iter().map(|row| row[0].to_string()).collect()
+    ad_hoc::rows(&mut connection, text).iter().map(|row| row[0].to_string()).collect()
 }
 
 /// Backs up a new database whose rows are split between the snapshots and the log.
@@ -56,7 +54,7 @@ fn write_backup(target: &Path) {
     let node = start(directory.path());
     sql(&node, "CREATE TABLE notes (id INTEGER NOT NULL PRIMARY KEY); PARTITION TABLE notes ON COLUMN id");
     let schema = r#"{"schema": "\"string\""}"#;
-    http::post(node.http_address, "/subjects/notes-value/versions", "application/json", schema).unwrap();
+    http::post_json(node.http_address, "/subjects/notes-value/versions", schema).unwrap();
     for id in 1..=3 {
         node.take_snapshot().unwrap();
         sql(&node, &format!("INSERT INTO notes VALUES ({id})"));

@@ -220,7 +220,7 @@ fn invalid_batches(values: &[String]) -> Vec<(&'static str, Vec<u8>, ErrorCode)>
 
 pub(super) fn balance(server: &Server, card: i32) -> Option<Value> {
     let sql = format!("SELECT balance FROM cards WHERE card_id = {card}");
-    line::succeed(&mut server.connect(), "@AdHoc", &[Value::Varchar(sql)])
+    server.volt_sql(&sql)
 }
 
 #[test]

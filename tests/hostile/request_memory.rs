@@ -2,7 +2,7 @@
 
 use super::raw;
 use crate::support::{
-    Server, Settings, http,
+    Server, Settings,
     kafka_client::{KafkaClient, PRODUCE_VERSION, batch, produce_request},
     postgres_client::PostgresClient,
     wait,
@@ -48,10 +48,6 @@ pub(super) fn wait_for_reserved(server: &Server, is_expected: impl Fn(usize) -> 
     assert!(wait::until(|| is_expected(reserved()).then_some(())).is_some(), "{} bytes", reserved());
 }
 
-fn sql(server: &Server, text: &str) -> http::Reply {
-    http::post(server.http, "/api/v1/sql", "application/json", &json!({ "sql": text }).to_string()).unwrap()
-}
-
 /// Sends a request whose `Content-Length` exceeds the length of `body` by `missing` bytes, and does not read
 /// the response.
 fn send(server: &Server, path: &str, body: &str, missing: usize) -> TcpStream {
@@ -73,7 +69,7 @@ fn unauthenticated_bodies_share_a_small_allowance() {
     assert!(metric(&server, "tollgate_request_memory_bytes") < 2 * UNAUTHENTICATED_MEMORY_BYTES);
 
     let login = r#"{"user": "clerk", "password": "pencil and paper"}"#;
-    assert_eq!(http::post(server.http, "/api/v1/session", "application/json", login).unwrap().status, 200);
+    assert_eq!(server.post("/api/v1/session", login).status, 200);
     let large = format!(r#"{{"sql": "SELECT 1"}}{padding}"#);
     assert_eq!(server.request(&admin(), "POST", "/api/v1/sql", &large).unwrap().status, 200);
 }
@@ -82,8 +78,8 @@ fn unauthenticated_bodies_share_a_small_allowance() {
 fn json_is_charged_for_its_expanded_size() {
     let server = small_node();
     let dense = format!("[{}0]", "[0],".repeat(500_000));
-    let request = http::post(server.http, "/mcp", "application/json", &dense).unwrap();
-    let response = sql(&server, "SELECT repeat(chr(1), 1000000) FROM generate_series(1, 30)");
+    let request = server.post("/mcp", &dense);
+    let response = server.http_sql("SELECT repeat(chr(1), 1000000) FROM generate_series(1, 30)");
     for reply in [request, response] {
         assert!(reply.status >= 422 && reply.body.contains(OUT_OF_MEMORY), "{:.200}", reply.body);
     }
@@ -110,7 +106,7 @@ fn cursors_of_all_connections_share_the_pool() {
         Some(clients.last_mut().unwrap().query(declare)).filter(|reply| reply.starts_with('E'))
     });
     assert!(clients.len() > 1 && rejection.unwrap().contains(OUT_OF_MEMORY));
-    assert_eq!(sql(&server, "DELETE FROM cards").status, 200);
+    assert_eq!(server.http_sql("DELETE FROM cards").status, 200);
     drop(clients);
     wait_for_reserved(&server, |bytes| bytes < 1 << 20);
 }
@@ -121,7 +117,7 @@ fn pipelined_volt_calls_cannot_buffer_unlimited_replies() {
     let ddl = "CREATE TABLE blobs (id VARCHAR(8) NOT NULL PRIMARY KEY, body TEXT); \
                PARTITION TABLE blobs ON COLUMN id";
     for text in [ddl, "INSERT INTO blobs VALUES ('a', repeat('x', 1000000))"] {
-        assert_eq!(sql(&server, text).status, 200);
+        assert_eq!(server.http_sql(text).status, 200);
     }
     let mut socket = raw::log_in(&server);
     socket

@@ -4,7 +4,7 @@
 use crate::support::{
     Server, http,
     kafka_client::{self, KafkaClient, batch},
-    line, wait,
+    wait,
 };
 use bytes::Bytes;
 use std::io::Write as _;
@@ -125,7 +125,6 @@ fn dead_letter_wakes_waiting_fetch() {
 #[test]
 fn drop_topic_deletes_records_and_dead_letters() {
     let mut server = Server::start();
-    let sql = |server: &Server, text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
     let topics = "CREATE OPAQUE PARTITIONED TOPIC plain; CREATE TOPIC calls EXECUTE PROCEDURE RechargeCard";
     let produce = |server: &Server, topic| {
         KafkaClient::connect(server).produce(topic, 0, invalid_recharge()).base_offset
@@ -139,19 +138,19 @@ fn drop_topic_deletes_records_and_dead_letters() {
         let directory = send!(KafkaClient::connect(server), 2, DescribeLogDirs, request).results.remove(0);
         directory.topics.iter().flat_map(|topic| &topic.partitions).map(|log| log.partition_size).sum::<i64>()
     };
-    sql(&server, topics);
+    server.volt_sql(topics);
     assert_eq!([produce(&server, "plain"), produce(&server, "calls")], [0, 0]);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [(ErrorCode::None, 1); 2]);
     assert!(bytes(&server) > 0);
-    sql(&server, "DROP TOPIC plain; DROP TOPIC calls");
+    server.volt_sql("DROP TOPIC plain; DROP TOPIC calls");
     server.kill();
     server.restart();
-    sql(&server, topics);
+    server.volt_sql(topics);
     let gone = (ErrorCode::OffsetOutOfRange, 0);
     assert_eq!([first(&server, "plain"), first(&server, "calls.errors")], [gone; 2]);
     wait::until(|| (bytes(&server) == 0).then_some(())).expect("the records' memory is freed");
     assert_eq!(produce(&server, "plain"), 1, "offsets must continue in a recreated topic");
-    sql(&server, &format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
+    server.volt_sql(&format!("DROP TOPIC Plain; DROP TOPIC calls; {topics}"));
     let mut request = fetch("plain", 1, 0);
     if let Request::Fetch(request) = &mut request {
         request.topics[0].partitions[0].fetch_offset = 1;
@@ -329,24 +328,26 @@ fn rejected_connections_are_logged_and_counted() {
 #[test]
 fn topics_follow_recreated_streams_and_added_columns() {
     let server = Server::start();
-    let sql = |text: &str| line::succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
     let mut client = KafkaClient::connect(&server);
     for word in ["old", "new"] {
-        sql("CREATE STREAM words PARTITION ON COLUMN n EXPORT TO TOPIC said (n INTEGER NOT NULL, w VARCHAR)");
-        sql(&format!("INSERT INTO words VALUES (5, '{word}')"));
+        server.volt_sql(
+            "CREATE STREAM words PARTITION ON COLUMN n EXPORT TO TOPIC said (n INTEGER NOT NULL, w VARCHAR)",
+        );
+        server.volt_sql(&format!("INSERT INTO words VALUES (5, '{word}')"));
         let parts = fetched(client.request(FETCH_VERSION, &fetch("said", 4, 10_000)));
         let bytes: Vec<u8> = parts.iter().flat_map(|part| part.records.0.concat()).collect();
         assert!(String::from_utf8_lossy(&bytes).contains(&format!("5,{word}")), "{bytes:?}");
-        sql("DROP STREAM words CASCADE");
+        server.volt_sql("DROP STREAM words CASCADE");
     }
 
-    sql("CREATE TABLE t (id INTEGER NOT NULL, PRIMARY KEY (id)); PARTITION TABLE t ON COLUMN id;
-        CREATE TOPIC rows_in EXECUTE PROCEDURE t.insert");
-    sql("ALTER TABLE t ADD COLUMN n INTEGER DEFAULT 4");
+    server.volt_sql(
+        "CREATE TABLE t (id INTEGER NOT NULL, PRIMARY KEY (id)); PARTITION TABLE t ON COLUMN id;
+        CREATE TOPIC rows_in EXECUTE PROCEDURE t.insert",
+    );
+    server.volt_sql("ALTER TABLE t ADD COLUMN n INTEGER DEFAULT 4");
     let records = batch(&["1".to_string(), "2,30".to_string()], Compression::None, None);
     assert_eq!(client.produce("rows_in", 0, records.into()).error, ErrorCode::None);
-    let call =
-        http::post(server.http, "/api/v1/procedures/T.insert", "application/json", r#"{"parameters": [3]}"#);
+    let call = http::post_json(server.http, "/api/v1/procedures/T.insert", r#"{"parameters": [3]}"#);
     assert_eq!(call.unwrap().status, 200);
-    assert_eq!(sql("SELECT SUM(n) FROM t"), Some(Value::BigInt(38)));
+    assert_eq!(server.volt_sql("SELECT SUM(n) FROM t"), Some(Value::BigInt(38)));
 }

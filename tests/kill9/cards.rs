@@ -3,7 +3,7 @@
 //! Each card uses one connection and one partition, so the applied calls are always a prefix of the sent
 //! calls.
 
-use crate::support::line::{self, MORNING_MS};
+use crate::support::{ad_hoc, line::MORNING_MS};
 use tollgate_client::Connection;
 use tollgate_schema::value::Value;
 
@@ -129,7 +129,7 @@ impl Card {
     /// test.
     fn stored_recharges(&self, connection: &mut Connection) -> i64 {
         let sql = format!("SELECT SUM(rechargecount) FROM card_export_stats WHERE card_id = {}", self.id);
-        match line::succeed(connection, "@AdHoc", &[Value::Varchar(sql)]) {
+        match ad_hoc::value(connection, &sql) {
             Some(Value::BigInt(count)) => count,
             Some(Value::Null) | None => 0,
             other => panic!("card {}: invalid count {other:?}", self.id),
@@ -138,7 +138,7 @@ impl Card {
 
     fn stored_balance(&self, connection: &mut Connection) -> i64 {
         let sql = format!("SELECT balance FROM cards WHERE card_id = {}", self.id);
-        match line::succeed(connection, "@AdHoc", &[Value::Varchar(sql)]) {
+        match ad_hoc::value(connection, &sql) {
             Some(Value::Integer(cents)) => i64::from(cents),
             other => panic!("card {}: invalid balance {other:?}", self.id),
         }

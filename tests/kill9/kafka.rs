@@ -5,7 +5,7 @@
 //! record once and in order, and consumer group state must survive.
 
 use crate::support::{
-    Server, Settings,
+    Server, Settings, ad_hoc,
     kafka_client::{self, KafkaClient, PRODUCE_VERSION, batch, produce_request},
     line, wait,
 };
@@ -199,7 +199,7 @@ fn idempotent_producer_survives_repeated_kills() {
     let mut connection = server.connect();
     for card in 1..=CARDS {
         let sql = format!("SELECT balance FROM cards WHERE card_id = {card}");
-        let balance = line::succeed(&mut connection, "@AdHoc", &[Value::Varchar(sql)]);
+        let balance = ad_hoc::value(&mut connection, &sql);
         let expected = totals.cents[card as usize];
         assert_eq!(balance, Some(Value::Integer(expected as i32)), "card {card}");
     }

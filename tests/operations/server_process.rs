@@ -43,8 +43,7 @@ fn shutdown_interrupts_snapshot() {
     let more = "[snapshot]\nbytes_per_second = 1000\n";
     let mut server = Server::with(&Settings { sections: more, ..Settings::default() });
     let http = server.http;
-    let request =
-        std::thread::spawn(move || http::post(http, "/api/v1/admin/snapshot", "application/json", ""));
+    let request = std::thread::spawn(move || http::post_json(http, "/api/v1/admin/snapshot", ""));
     let temporary_file = || {
         let files = fs::read_dir(server.data_directory().join("snapshots")).ok()?;
         files.flatten().find(|file| file.path().extension().is_some_and(|extension| extension == "tmp"))

@@ -23,14 +23,6 @@ const DEPOSIT: &str = "
         IF total < 0 THEN RAISE 'overdrawn by %', -total USING ERRCODE = 'TG001', HINT = 'pay in'; END IF;
     END $body$ LANGUAGE plpgsql PARTITION ON TABLE accounts COLUMN id;";
 
-fn sql(server: &Server, text: &str) -> Option<Value> {
-    succeed(&mut server.connect(), "@AdHoc", &[text.into()])
-}
-
-fn post(server: &Server, path: &str, body: &Json) -> Json {
-    http::post(server.http, &format!("/api/v1/{path}"), "application/json", &body.to_string()).unwrap().json()
-}
-
 #[test]
 fn procedure_is_callable_through_every_interface() {
     let server = Server::start();
@@ -40,7 +32,9 @@ fn procedure_is_callable_through_every_interface() {
         server.command(&["sql", "--server", &address]).stdin(std::fs::File::open(script).unwrap()).output();
     assert!(shell.unwrap().status.success());
 
-    let call = |parameters: Json| post(&server, "procedures/deposit", &json!({ "parameters": parameters }));
+    let call = |parameters: Json| {
+        server.post("/api/v1/procedures/deposit", &json!({ "parameters": parameters })).json()
+    };
     let reply = call(json!({ "account": 1 }));
     assert_eq!(
         (&reply["results"][0]["rows"], &reply["notices"][0]["message"]),
@@ -60,12 +54,12 @@ fn procedure_is_callable_through_every_interface() {
     let reply = PostgresClient::connect(server.postgres).query("CALL deposit(1, -11, NULL)");
     assert!(reply.contains("TG001") && reply.contains("overdrawn by 1"), "{reply}");
 
-    sql(&server, "CREATE TOPIC deposits EXECUTE PROCEDURE deposit");
+    server.volt_sql("CREATE TOPIC deposits EXECUTE PROCEDURE deposit");
     let records = batch(&["3,20", "3,-99", "3"].map(String::from), Compression::None, None);
     KafkaClient::connect(&server).produce("deposits", 0, records.into());
-    assert_eq!(sql(&server, "SELECT cents FROM accounts WHERE id = 3"), Some(Value::BigInt(25)));
-    sql(&server, "CREATE TASK interest ON SCHEDULE DELAY 50 MILLISECONDS PROCEDURE deposit WITH (4)");
-    wait::until(|| sql(&server, "SELECT cents FROM accounts WHERE id = 4")).expect("the task runs");
+    assert_eq!(server.volt_sql("SELECT cents FROM accounts WHERE id = 3"), Some(Value::BigInt(25)));
+    server.volt_sql("CREATE TASK interest ON SCHEDULE DELAY 50 MILLISECONDS PROCEDURE deposit WITH (4)");
+    wait::until(|| server.volt_sql("SELECT cents FROM accounts WHERE id = 4")).expect("the task runs");
 }
 
 #[test]
@@ -76,15 +70,15 @@ fn string_arguments_have_the_same_value_on_every_interface() {
         CREATE PROCEDURE note(k int, d date, t timestamp, z timestamptz, n numeric, b boolean, compact date)
         PARTITION ON TABLE seen COLUMN id LANGUAGE plpgsql
         AS $$ BEGIN INSERT INTO seen VALUES (k, concat_ws(',', d, t, z, n, b, compact)); END $$";
-    sql(&server, ddl);
-    sql(&server, "CREATE TOPIC as_csv EXECUTE PROCEDURE note");
-    sql(&server, "CREATE TOPIC as_json EXECUTE PROCEDURE note PROPERTIES (topic.format='json')");
+    server.volt_sql(ddl);
+    server.volt_sql("CREATE TOPIC as_csv EXECUTE PROCEDURE note");
+    server.volt_sql("CREATE TOPIC as_json EXECUTE PROCEDURE note PROPERTIES (topic.format='json')");
     let time = "2024-03-01T23:00:00-05:00";
     let texts = ["1", time, time, time, "1.00000000000000050", "yes", "20240301"];
 
     let mut client = PostgresClient::connect(server.postgres);
     client.query(&format!("CALL note('{}')", texts.join("', '")));
-    post(&server, "procedures/note", &json!({ "parameters": texts }));
+    server.post("/api/v1/procedures/note", &json!({ "parameters": texts })).json();
     server.connect().call("note", &texts.map(Value::from)).unwrap();
     server.command(&["call", "--server", &server.volt.to_string(), "note"]).args(texts).output().unwrap();
     for (topic, record) in [("as_csv", texts.join(",")), ("as_json", json!(texts).to_string())] {
@@ -104,11 +98,11 @@ fn json_topics_pass_arrays_and_documents_like_http() {
         PARTITION TABLE seen ON COLUMN id;
         CREATE PROCEDURE note(k int, list int[], doc jsonb) PARTITION ON TABLE seen COLUMN id LANGUAGE plpgsql
         AS $$ BEGIN INSERT INTO seen VALUES (k, concat_ws(',', list[2], doc ->> 'a')); END $$";
-    sql(&server, ddl);
-    sql(&server, "CREATE TOPIC notes EXECUTE PROCEDURE note PROPERTIES (topic.format='json')");
+    server.volt_sql(ddl);
+    server.volt_sql("CREATE TOPIC notes EXECUTE PROCEDURE note PROPERTIES (topic.format='json')");
 
     let arguments = json!({ "k": 1, "list": [2, 3], "doc": { "a": "b" } });
-    post(&server, "procedures/note", &json!({ "parameters": arguments }));
+    server.post("/api/v1/procedures/note", &json!({ "parameters": arguments })).json();
     let records = batch(&[arguments.to_string()], Compression::None, None);
     KafkaClient::connect(&server).produce("notes", 0, records.into());
 
@@ -124,8 +118,10 @@ fn http_results_have_the_types_of_the_branch_taken() {
             IF n = 0 THEN SELECT 1::tinyint AS a, 'x' AS b; END IF;
             FOR i IN 1..n LOOP RETURN QUERY SELECT i = 1 AS a, gen_random_uuid() AS b; END LOOP;
         END $$";
-    assert_eq!(post(&server, "sql", &json!({ "sql": ddl }))["error"], Json::Null);
-    let call = |parameters: Json| post(&server, "procedures/shape", &json!({ "parameters": parameters }));
+    assert_eq!(server.post("/api/v1/sql", &json!({ "sql": ddl })).json()["error"], Json::Null);
+    let call = |parameters: Json| {
+        server.post("/api/v1/procedures/shape", &json!({ "parameters": parameters })).json()
+    };
     let sets = &call(json!([0, ["a b", null], { "k": 1 }]))["results"];
     assert_eq!(
         json!([sets[0]["rows"], sets[1]["rows"]]),
@@ -140,7 +136,7 @@ fn http_results_have_the_types_of_the_branch_taken() {
     assert_eq!(call(json!({}))["error"]["parameter"], "n");
 
     for page in ["docs/reference/plpgsql.md", "docs/guides/stored-procedures.md"] {
-        sql(&server, &documents::blocks(page, "sql")[0]);
+        server.volt_sql(&documents::blocks(page, "sql")[0]);
     }
 }
 
@@ -156,11 +152,12 @@ fn replacement_is_atomic_under_load_and_survives_failover() {
              CREATE OR REPLACE PROCEDURE plain AS SELECT {version}"
         )
     });
-    sql(follower, &format!("{TABLES}{}", deploy(1)));
-    sql(follower, "INSERT INTO accounts VALUES (1, 0)");
+    follower.volt_sql(&format!("{TABLES}{}", deploy(1)));
+    follower.volt_sql("INSERT INTO accounts VALUES (1, 0)");
     let (mut connection, mut seen) = (follower.connect(), Vec::new());
     std::thread::scope(|scope| {
-        let deployer = scope.spawn(|| (2..=LAST).for_each(|version| drop(sql(follower, &deploy(version)))));
+        let deployer =
+            scope.spawn(|| (2..=LAST).for_each(|version| drop(follower.volt_sql(&deploy(version)))));
         while !deployer.is_finished() {
             let Some(Value::BigInt(version)) = succeed(&mut connection, "bump", &[1.into()]) else {
                 panic!()
@@ -173,7 +170,7 @@ fn replacement_is_atomic_under_load_and_survives_failover() {
     cluster.leader();
     let restarted = &cluster.nodes[0];
     crate::support::cluster::transfer(restarted, "0");
-    assert_eq!(sql(restarted, "SELECT cents FROM accounts"), Some(Value::BigInt(seen.iter().sum())));
+    assert_eq!(restarted.volt_sql("SELECT cents FROM accounts"), Some(Value::BigInt(seen.iter().sum())));
     assert_eq!(succeed(&mut restarted.connect(), "bump", &[1.into()]), Some(Value::BigInt(LAST)));
     assert_eq!(succeed(&mut restarted.connect(), "plain", &[]), Some(Value::BigInt(LAST)));
 }

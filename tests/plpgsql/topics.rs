@@ -1,17 +1,11 @@
 //! Topics that execute multi-partition and unpartitioned procedures.
 
 use super::TABLES;
-use crate::support::{
-    Server, Settings, kafka_client::KafkaClient, line::succeed, postgres_client::PostgresClient,
-};
+use crate::support::{Server, Settings, kafka_client::KafkaClient, postgres_client::PostgresClient};
 use tollgate_protocol::kafka::{
     messages::ErrorCode,
     records::{BatchWriter, Compression, NewRecord, Producer},
 };
-
-fn sql(server: &Server, text: &str) {
-    succeed(&mut server.connect(), "@AdHoc", &[text.into()]);
-}
 
 #[track_caller]
 fn assert_row(server: &Server, query: &str, row: &str) {
@@ -44,9 +38,9 @@ fn dead_letters(server: &Server, topic: &str, count: usize) -> Vec<String> {
 fn transfers_run_in_order_and_exactly_once() {
     let pack = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/plpgsql/p2p");
     let mut server = Server::with(&Settings { packs: vec![pack.into()], ..Settings::default() });
-    sql(&server, include_str!("../../examples/plpgsql/transfer.sql"));
-    sql(&server, "CREATE TOPIC tr EXECUTE PROCEDURE transfer");
-    sql(&server, "INSERT INTO p2p_accounts VALUES (1, 100), (2, 0), (3, 0), (4, 0), (5, 0)");
+    server.volt_sql(include_str!("../../examples/plpgsql/transfer.sql"));
+    server.volt_sql("CREATE TOPIC tr EXECUTE PROCEDURE transfer");
+    server.volt_sql("INSERT INTO p2p_accounts VALUES (1, 100), (2, 0), (3, 0), (4, 0), (5, 0)");
     // Each transfer spends the money of the previous one. The one to account 99 fails after its debit.
     let records = ["1,2,50", "2,99,50", "2,3,40", "x", "3,4,30", "4,5,31", "4,5,20"];
     produce(&server, "tr", 0, &records);
@@ -68,8 +62,8 @@ fn topic_follows_replacements_of_its_procedure() {
     const LOCAL: &str = "UPDATE accounts SET cents = cents + 1 WHERE id = k";
     const GLOBAL: &str = "UPDATE accounts SET cents = cents + 1";
     let server = Server::start();
-    sql(&server, TABLES);
-    sql(&server, "INSERT INTO accounts VALUES (1, 0), (2, 0), (3, 0)");
+    server.volt_sql(TABLES);
+    server.volt_sql("INSERT INTO accounts VALUES (1, 0), (2, 0), (3, 0)");
     let keys = ["1", "2", "3"];
     let versions = [
         (KEYED, LOCAL, keys, "3"),
@@ -80,12 +74,13 @@ fn topic_follows_replacements_of_its_procedure() {
         ("()", GLOBAL, [""; 3], "33"),
     ];
     for (sequence, (head, body, records, total)) in (0..).step_by(3).zip(versions) {
-        sql(
-            &server,
-            &format!("CREATE OR REPLACE PROCEDURE p{head} LANGUAGE plpgsql AS $$BEGIN {body}; END$$"),
-        );
+        server.volt_sql(&format!(
+            "CREATE OR REPLACE PROCEDURE p{head} LANGUAGE plpgsql AS $$BEGIN {body}; END$$"
+        ));
         match sequence {
-            0 => sql(&server, "CREATE TOPIC calls EXECUTE PROCEDURE p"),
+            0 => {
+                server.volt_sql("CREATE TOPIC calls EXECUTE PROCEDURE p");
+            }
             _ => produce(&server, "calls", sequence - 3, &keys),
         }
         produce(&server, "calls", sequence, &records);

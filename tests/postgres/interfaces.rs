@@ -1,6 +1,6 @@
 //! HTTP and the shell give the same answers as the PostgreSQL port.
 
-use crate::support::{Server, http, postgres_client::PostgresClient};
+use crate::support::{Server, postgres_client::PostgresClient};
 use serde_json::{Value as Json, json};
 
 /// Expressions whose results differ in VoltDB, or that its types cannot hold, with PostgreSQL's results.
@@ -46,7 +46,7 @@ fn over_port(server: &Server, sql: &str) -> Result<String, String> {
 
 fn over_http(server: &Server, sql: &str) -> Result<String, String> {
     let body = json!({ "sql": sql }).to_string();
-    let reply = http::post(server.http, "/api/v1/sql", "application/json", &body).unwrap();
+    let reply = server.post("/api/v1/sql", &body);
     if reply.status != 200 {
         return Err(reply.body);
     }

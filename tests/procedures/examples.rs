@@ -1,6 +1,6 @@
 //! Runs the example server that has a custom stored procedure.
 
-use crate::support::{Server, Settings, http, line, stream};
+use crate::support::{Server, Settings, line, stream};
 use serde_json::json;
 use tollgate_client::Connection;
 use tollgate_schema::value::Value;
@@ -24,7 +24,7 @@ fn own_procedure() {
     assert!(redeem(&mut connection, "LATTE-7", "0").ends_with("the amount must be positive, not 0.00"));
 
     let body = json!({"parameters": {"code": "LATTE-7", "amount": 1.5}}).to_string();
-    let reply = http::post(server.http, "/api/v1/procedures/Redeem", "application/json", &body).unwrap();
+    let reply = server.post("/api/v1/procedures/Redeem", &body);
     assert_eq!(reply.status, 200, "{}", reply.body);
     assert_eq!(reply.json()["results"][0]["rows"], json!([["0.000000000000"]]));
 

@@ -1,7 +1,7 @@
 //! Isolation of long-running calls. A long call must not block other partitions, health checks or shutdown,
 //! and is rolled back when it exceeds its time limit.
 
-use crate::support::{http, wait};
+use crate::support::{ad_hoc, http, wait};
 use std::{
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
     sync::{
@@ -209,7 +209,7 @@ fn first_user_enables_authentication_during_long_calls() {
     let http = server.node().http_address;
     server.during_long_calls(|| {
         let ann = r#"{"password": "twelve letters or more", "roles": ["admin"]}"#;
-        assert_eq!(http::post(http, "/api/v1/users/ann", "application/json", ann).unwrap().status, 200);
+        assert_eq!(http::post_json(http, "/api/v1/users/ann", ann).unwrap().status, 200);
         assert_eq!(http::get(http, "/api/v1/status").unwrap().status, 401);
     });
 }
@@ -218,8 +218,7 @@ fn first_user_enables_authentication_during_long_calls() {
 fn multi_partition_calls_are_not_starved_by_long_calls() {
     let server = Server::with_executors(2);
     server.during_long_calls(|| {
-        let sql =
-            |text: &str| server.connect().call("@AdHoc", &[Value::from(text)]).expect("the server responds");
+        let sql = |text: &str| ad_hoc::response(&mut server.connect(), text);
         for statement in ["INSERT INTO visits VALUES (1000, 1)", "UPDATE visits SET n = 2"] {
             assert!(sql(statement).is_success(), "{statement}");
         }

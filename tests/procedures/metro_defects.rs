@@ -1,7 +1,7 @@
 //! Regression tests for defects in VoltDB's original metro example. Defects that can be tested with a text
 //! script are in `tests/scripts`.
 
-use crate::support::{Server, http, line, programs, wait};
+use crate::support::{Server, ad_hoc, http, line, programs, wait};
 use std::{
     collections::BTreeMap,
     process::{Command, Stdio},
@@ -10,7 +10,7 @@ use tollgate_schema::value::Value;
 
 fn stations_by_train(server: &Server) -> BTreeMap<i32, Vec<i32>> {
     let sql = "SELECT train_id, station_id FROM train_events ORDER BY time";
-    let response = server.connect().call("@AdHoc", &[Value::Varchar(sql.to_string())]).unwrap();
+    let response = ad_hoc::response(&mut server.connect(), sql);
     assert!(response.is_success(), "{}", response.status_text);
     let mut lines: BTreeMap<i32, Vec<i32>> = BTreeMap::new();
     for row in response.into_first_table().rows {

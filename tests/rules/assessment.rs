@@ -88,7 +88,7 @@ fn http_responses_match_the_published_service() {
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     for (list, entry) in [("blocked_users", BLOCKED_USER), ("blocked_merchants", BLOCKED_MERCHANT)] {
         let put = json!({ "put": [{ "entry": entry }] }).to_string();
-        let reply = http::post(server.http, &format!("/api/v1/lists/{list}"), "application/json", &put);
+        let reply = http::post_json(server.http, &format!("/api/v1/lists/{list}"), &put);
         assert_eq!(reply.expect("a response").status, 200);
     }
     let send_requests = |seed| {

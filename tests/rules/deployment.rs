@@ -3,7 +3,7 @@
 
 use super::{deploy, deploy_ok, text, write_pack};
 use crate::support::{
-    Server, Settings,
+    Server, Settings, ad_hoc,
     http::{self, PersistentConnection},
     line, wait,
 };
@@ -81,9 +81,7 @@ fn start() -> Fixture {
 
 fn pay(server: &Server, payment: i64, amount: i64) -> Json {
     let body = json!({ "user_id": format!("u{}", payment % 7), "payment_id": payment, "amount": amount });
-    let reply = http::post(server.http, "/pay", "application/json", &body.to_string()).expect("a response");
-    assert_eq!(reply.status, 200, "{}", reply.body);
-    reply.json()
+    server.post_ok("/pay", &body)
 }
 
 /// Returns the ruleset and files of the `limits` pack, if it is active.
@@ -297,7 +295,7 @@ fn deployment_adds_a_column_under_load() {
         assert_eq!(response.get("channel"), is_new.then(|| json!("web")).as_ref(), "{response}");
     }
     let body = json!({ "user_id": "u2", "payment_id": 2, "amount": 1, "channel": "shop" }).to_string();
-    let reply = http::post(server.http, "/pay", "application/json", &body).expect("a response");
+    let reply = server.post("/pay", &body);
     assert_eq!(reply.json()["channel"], "shop");
 
     // An earlier decision is still returned on retry, and can still be labeled.
@@ -332,7 +330,7 @@ fn active_rules_survive_a_crash() {
     let drop_pack = [Value::from("DROP PACK limits")];
     line::succeed(&mut server.connect(), "@AdHoc", &drop_pack);
     let is_gone = |server: &Server| {
-        let reply = http::post(server.http, "/pay", "application/json", "{}").expect("a response");
+        let reply = server.post("/pay", "{}");
         assert_eq!((reply.status, active_pack(server)), (404, None), "{}", reply.body);
     };
     is_gone(&server);
@@ -360,7 +358,7 @@ fn active_rules_survive_a_crash() {
 fn a_decision_is_explained_after_its_pack_is_dropped() {
     let Fixture { server, _directory } = start();
     pay(&server, 77, LIMIT + 1);
-    assert!(server.connect().call("@AdHoc", &["DROP PACK limits".into()]).expect("a response").is_success());
+    assert!(ad_hoc::response(&mut server.connect(), "DROP PACK limits").is_success());
     let explained = http::get(server.http, "/api/v1/decisions/77").expect("a response");
     assert_eq!(explained.json()["rules"][0]["hit"], true, "{}", explained.body);
 }

@@ -54,8 +54,7 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
         ..Settings::default()
     });
     deploy(&server);
-    let snapshot =
-        |server: &Server| http::post(server.http, "/api/v1/admin/snapshot", "application/json", "{}");
+    let snapshot = |server: &Server| http::post_json(server.http, "/api/v1/admin/snapshot", "{}");
     // Full log segments are retained as spare files for reuse, and still contain their old records.
     for round in 0..3 {
         (0..150).for_each(|number| drop(pay(&server, JANE, 1 + round * 150 + number)));
@@ -108,7 +107,7 @@ fn erasure_finds_the_key_in_stream_reasons() {
         + "\n[[rule]]\nname = 'any'\nwhen = 'pay_id > 0'\naction = 'STOP'\nreason = 'paid to {note}'";
     deploy_ok(&server, "pays", &[("schema.sql", &schema), ("pays.toml", &policy)], None);
     let body = json!({ "user_id": JOHN, "pay_id": 1, "note": JANE }).to_string();
-    assert_eq!(http::post(server.http, "/pay", "application/json", &body).unwrap().status, 200);
+    assert_eq!(server.post("/pay", &body).status, 200);
     let erase = |option| run_cli(&server, &["rules", "erase", "pays", "payee", JANE, option]);
     assert!(erase("--keep-files").contains("OUTBOX: 1 remaining"));
     erase("--trim-streams");

@@ -20,27 +20,17 @@ fn explanation(server: &Server, id: &str) -> Json {
     reply.json()
 }
 
-fn post(server: &Server, path: &str, body: &Json) -> Json {
-    let reply = http::post(server.http, path, "application/json", &body.to_string()).expect("a response");
-    assert_eq!(reply.status, 200, "{path}: {}", reply.body);
-    reply.json()
-}
-
 fn assess(server: &Server, id: &str, user: &str) -> Json {
     let payment = json!({
         "transaction_id": id, "user_id": user, "merchant_id": "m1", "payment_method": "card",
         "transaction_amount": 60000.5, "device_info": { "is_emulator": true }, "location_info": { "country": "XX" },
     });
-    post(server, "/api/v1/risk/assess", &payment)
+    server.post_ok("/api/v1/risk/assess", &payment)
 }
 
 fn now_s(server: &Server) -> i64 {
     let health = http::get(server.http, "/api/v1/health").expect("a response").json();
     health["timestamp_us"].as_i64().expect("a timestamp") / 1_000_000
-}
-
-fn sql(server: &Server, text: &str) {
-    line::succeed(&mut server.connect(), "@AdHoc", &[Value::from(text)]);
 }
 
 /// Deploys the `payments` pack with `from` replaced by `to` in `file`.
@@ -59,13 +49,13 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
     let mut server =
         Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let now_s = now_s(&server);
-    sql(&server, "INSERT INTO risk_tags VALUES ('account123', 2)");
-    post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "u1" }] }));
+    server.volt_sql("INSERT INTO risk_tags VALUES ('account123', 2)");
+    server.post_ok("/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "u1" }] }));
     assess(&server, "earlier", "u1");
     let assessed = assess(&server, "a1", "u1");
     let payment =
         json!({ "transaction_id": "tx1", "account_id": "account123", "amount": 12000, "timestamp": now_s });
-    let blocked = post(&server, "/api/v1/transactions", &payment);
+    let blocked = server.post_ok("/api/v1/transactions", &payment);
     let ids = ["a1".to_string(), text(&assessed, "request_id"), "tx1".to_string(), text(&blocked, "id")];
     let before = ids.clone().map(|id| explain(&server, &id));
     assert_eq!((&before[0], &before[2]), (&before[1], &before[3]), "either id finds the decision");
@@ -79,15 +69,15 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
         }
     };
 
-    sql(&server, "UPDATE risk_tags SET risk_level = 1");
-    post(&server, "/api/v1/lists/blocked_users", &json!({ "remove": ["u1"] }));
-    post(&server, "/api/v1/lists/risky_countries", &json!({ "remove": ["XX"] }));
+    server.volt_sql("UPDATE risk_tags SET risk_level = 1");
+    server.post_ok("/api/v1/lists/blocked_users", &json!({ "remove": ["u1"] }));
+    server.post_ok("/api/v1/lists/risky_countries", &json!({ "remove": ["XX"] }));
     assess(&server, "later", "u1");
     check(&server, "tags and lists were changed");
     change_rules(&server, "transactions.toml", "amount > 5000'", "amount > 7000'");
     change_rules(&server, "assess.toml", "points = 100", "points = 50");
     check(&server, "other rules were deployed");
-    sql(&server, "ALTER TABLE risk_assessments ADD COLUMN note VARCHAR(9)");
+    server.volt_sql("ALTER TABLE risk_assessments ADD COLUMN note VARCHAR(9)");
     line::succeed(
         &mut server.connect(),
         "DecideTransaction.label",
@@ -97,7 +87,7 @@ fn explanation_uses_the_rules_and_inputs_at_decision_time() {
     server.kill();
     server.restart();
     check(&server, "a crash");
-    sql(&server, "DROP PACK payments");
+    server.volt_sql("DROP PACK payments");
     for index in [1, 3] {
         let explained = explanation(&server, &ids[index]).to_string();
         assert_eq!(explained, before[index], "a dropped pack has no history");
@@ -109,7 +99,7 @@ fn shared_id_explains_the_strictest_decision_and_lists_all() {
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
     let payment =
         json!({ "transaction_id": "x", "account_id": "a", "amount": 5, "timestamp": now_s(&server) });
-    post(&server, "/api/v1/transactions", &payment);
+    server.post_ok("/api/v1/transactions", &payment);
     assert!(!explain(&server, "x").contains("same_id"));
     let action = text(&assess(&server, "x", "u1"), "decision");
     let [strictest, first, second] = [&[][..], &["--number", "1"], &["--number", "2"]]
@@ -127,7 +117,7 @@ fn shared_id_explains_the_strictest_decision_and_lists_all() {
         "transaction_id": "summary", "user_id": "u2", "merchant_id": "m1", "payment_method": "card",
         "transaction_amount": 5, "location_info": { "city": "Wien" },
     });
-    post(&server, "/api/v1/risk/assess", &without_country);
+    server.post_ok("/api/v1/risk/assess", &without_country);
     // This event ID collides with the endpoint `/api/v1/decisions/summary`.
     let unevaluated = run_cli(&server, &["explain", "summary"]);
     assert!(
@@ -148,7 +138,7 @@ fn listed(server: &Server, query: &str) -> Vec<String> {
 #[test]
 fn integer_list_entries_may_be_quoted_or_unquoted() {
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
-    let change = |change: Json| post(&server, "/api/v1/lists/blocked_users", &change);
+    let change = |change: Json| server.post_ok("/api/v1/lists/blocked_users", &change);
     change(json!({ "put": [{ "entry": 55 }, { "entry": "-7" }, { "entry": u64::MAX }] }));
     assert_eq!(change(json!({ "remove": ["55", -7, u64::MAX.to_string(), 56] }))["removed"], 3);
 }
@@ -156,13 +146,13 @@ fn integer_list_entries_may_be_quoted_or_unquoted() {
 #[test]
 fn decisions_can_be_filtered_by_outcome() {
     let server = Server::with(&Settings { packs: vec![pack_directory("payments")], ..Settings::default() });
-    post(&server, "/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "bad" }] }));
+    server.post_ok("/api/v1/lists/blocked_users", &json!({ "put": [{ "entry": "bad" }] }));
     let payment = |id: &str, user: &str| {
         let payment = json!({
             "transaction_id": id, "user_id": user, "merchant_id": "m1", "payment_method": "card",
             "transaction_amount": 5,
         });
-        post(&server, "/api/v1/risk/assess", &payment);
+        server.post_ok("/api/v1/risk/assess", &payment);
     };
     payment("first", "good");
     payment("second", "bad");
@@ -188,7 +178,7 @@ fn deploy_uses(server: &Server, when: &str) {
         [[rule]]\nname = 'large'\nwhen = \"{when}\"\naction = 'STOP'\nreason = 'Large'
         [[rule]]\nname = 'known'\nwhen = 'size > 0'\naction = 'PASS'\nreason = 'Known'"
     );
-    post(server, "/api/v1/packs/uses", &json!({ "files": { "schema.sql": USES, "uses.toml": policy } }));
+    server.post_ok("/api/v1/packs/uses", &json!({ "files": { "schema.sql": USES, "uses.toml": policy } }));
 }
 
 #[test]
@@ -196,7 +186,7 @@ fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5");
     for (id, size) in [("a", 1), ("b", 9), ("c", 1)] {
-        post(&server, "/uses", &json!({ "who": 7, "id": id, "size": size }));
+        server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": size }));
     }
     let get =
         |path: &str| http::get(server.http, &format!("/api/v1/decisions{path}")).expect("a response").json();
@@ -213,7 +203,7 @@ fn history_ends_at_the_decision_and_rule_filter_returns_grounds() {
     // These rows reuse the event ID `b` but have no decision. Some of them are in the same partition as the
     // existing decision for `b`, which must not be attributed to them.
     for who in 8..24 {
-        sql(&server, &format!("INSERT INTO uses VALUES ({who}, NOW, 'b', 1)"));
+        server.volt_sql(&format!("INSERT INTO uses VALUES ({who}, NOW, 'b', 1)"));
         let event = &get(&format!("/about/{who}"))["histories"][0]["events"][0];
         assert_eq!(
             json!([event["values"]["id"], event["action"]]),
@@ -230,9 +220,9 @@ fn explanations_survive_a_column_type_change() {
     let mut explained = Vec::new();
     for ids in [["a", "b"], ["c", "d"]] {
         ids.into_iter()
-            .for_each(|id| drop(post(&server, "/uses", &json!({ "who": 7, "id": id, "size": 9 }))));
+            .for_each(|id| drop(server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": 9 }))));
         explained.push((ids[1], explain(&server, ids[1])));
-        sql(&server, "ALTER TABLE uses ALTER COLUMN size DECIMAL");
+        server.volt_sql("ALTER TABLE uses ALTER COLUMN size DECIMAL");
     }
     for when in ["user.uses.sum(u, u.size) > 5", "size > 5"] {
         deploy_uses(&server, when);
@@ -248,9 +238,9 @@ fn inserted_row_with_the_same_key_and_time_is_not_mistaken_for_the_event() {
     deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     let at = "2026-03-02 10:00:00";
     // Insert a row on each side of the event, so that one precedes it in either scan direction.
-    sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'a', 1)"));
-    post(&server, "/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
-    sql(&server, &format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
+    server.volt_sql(&format!("INSERT INTO uses VALUES (7, '{at}', 'a', 1)"));
+    server.post_ok("/uses", &json!({ "who": 7, "at": at, "id": "b", "size": 9 }));
+    server.volt_sql(&format!("INSERT INTO uses VALUES (7, '{at}', 'c', 1)"));
     let verified = run_cli(&server, &["rules", "verify", "uses"]);
     assert!(verified.contains("1 decision, 0 differ"), "{verified}");
 }
@@ -273,10 +263,7 @@ fn cursor_misses_no_decision_under_concurrent_load() {
     let send = move |caller: usize| {
         for who in caller * EVENTS..(caller + 1) * EVENTS {
             let event = json!({ "who": who, "id": who.to_string() }).to_string();
-            assert_eq!(
-                http::post(address, "/uses", "application/json", &event).expect("a response").status,
-                200
-            );
+            assert_eq!(http::post_json(address, "/uses", &event).expect("a response").status, 200);
         }
     };
     let callers = Vec::from_iter((0..CALLERS).map(|caller| std::thread::spawn(move || send(caller))));
@@ -294,7 +281,7 @@ fn decision_history_excludes_events_that_arrived_later() {
     deploy_uses(&server, "size > 5 && user.uses.size() > 0");
     for (id, hours_ago) in [("c1", 2), ("c2", 1), ("late", 3)] {
         let at_us = (now_s(&server) - 3_600 * hours_ago) * 1_000_000;
-        post(&server, "/uses", &json!({ "who": 7, "id": id, "at": at_us }));
+        server.post_ok("/uses", &json!({ "who": 7, "id": id, "at": at_us }));
     }
     let history = explanation(&server, "c2")["history"].clone();
     let ids = history.as_array().expect("an array").iter().map(|event| text(&event["values"], "id"));

@@ -20,7 +20,7 @@ fn get(server: &Server, path: &str) -> Json {
 
 fn call(server: &Server, procedure: &str, parameters: Json) {
     let (path, body) = (format!("/api/v1/procedures/{procedure}"), json!({ "parameters": parameters }));
-    let reply = http::post(server.http, &path, "application/json", &body.to_string()).expect("a response");
+    let reply = server.post(&path, &body);
     assert_eq!(reply.status, 200, "{procedure}: {}", reply.body);
 }
 

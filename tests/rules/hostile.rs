@@ -20,7 +20,7 @@ fn payment(field: &str, value: &Json) -> String {
 }
 
 fn assert_healthy(server: &Server) {
-    let reply = http::post(server.http, PATH, "application/json", &payment("user_id", &json!("u1")));
+    let reply = http::post_json(server.http, PATH, &payment("user_id", &json!("u1")));
     assert_eq!(reply.expect("a response").status, 200);
 }
 
@@ -28,7 +28,7 @@ fn assert_healthy(server: &Server) {
 fn invalid_events_are_rejected() {
     let server = start();
     let check = |body: &str, status: u16, field: &str, message: &str| {
-        let reply = http::post(server.http, PATH, "application/json", body).expect("a response");
+        let reply = server.post(PATH, body);
         let error = &reply.json()["error"];
         let excerpt = &body[..body.floor_char_boundary(200)];
         assert_eq!(
@@ -129,7 +129,7 @@ fn invalid_packs_are_rejected() {
     let reply = deploy(&server, "things;", &[("things.toml", &policy(""))], None);
     assert!(reply.status == 422 && reply.body.contains("invalid pack name"), "{}", reply.body);
     for body in ["", "{}", "{\"files\": {\"a.toml\": 5}}", "{\"files\": {}}"] {
-        let reply = http::post(server.http, "/api/v1/packs/things", "application/json", body);
+        let reply = http::post_json(server.http, "/api/v1/packs/things", body);
         assert!((400..500).contains(&reply.expect("a response").status), "{body}");
     }
     assert_healthy(&server);
@@ -139,7 +139,7 @@ fn invalid_packs_are_rejected() {
     let reply = deploy(&server, "things", &[("schema.sql", SCHEMA), ("things.toml", &many)], None);
     assert_eq!(reply.status, 200, "{}", reply.body);
     let thing = json!({ "parameters": { "owner": 1, "size": 2 } }).to_string();
-    let reply = http::post(server.http, "/api/v1/procedures/CheckThing", "application/json", &thing);
+    let reply = http::post_json(server.http, "/api/v1/procedures/CheckThing", &thing);
     let reply = reply.expect("a response");
     assert!(reply.status == 200 && reply.body.contains("STOP"), "{}", reply.body);
     assert_healthy(&server);
@@ -169,22 +169,21 @@ fn slow_rules_are_aborted_at_the_call_time_limit() {
     let later = policy.replace("action = 'STOP'", "after = '0s'\ntag = ['t']")
         + "\n[tags]\nt = { of = 'u', lasts = '1d' }";
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", policy), ("schema.sql", schema)], None));
-    let post = |path, body: &str| http::post(server.http, path, "application/json", body).unwrap();
     for text in
         ["INSERT INTO e VALUES (1, '2026-03-02', 1)"].into_iter().chain(["INSERT INTO e SELECT * FROM e"; 11])
     {
-        assert_succeeds(|| post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)));
+        assert_succeeds(|| server.post("/api/v1/sql", &format!(r#"{{ "sql": "{text}" }}"#)));
     }
-    let timed_out = post("/p", r#"{ "k": 1 }"#);
+    let timed_out = server.post("/p", r#"{ "k": 1 }"#);
     assert!(
         timed_out.status != 200 && timed_out.body.contains("exceeded its time limit"),
         "{}",
         timed_out.body
     );
-    assert_succeeds(|| post("/p", r#"{ "k": 2 }"#));
+    assert_succeeds(|| server.post("/p", r#"{ "k": 2 }"#));
 
     assert_succeeds(|| deploy(&server, "p", &[("p.toml", &later), ("schema.sql", schema)], None));
-    assert_succeeds(|| post("/p", r#"{ "k": 1 }"#));
+    assert_succeeds(|| server.post("/p", r#"{ "k": 1 }"#));
     wait::until(|| server.log().contains("rule r exceeded the call time limit").then_some(()))
         .expect("the delayed rule times out");
 }

@@ -34,15 +34,9 @@ fn pack(policy: &str) -> [(&str, &str); 2] {
     [("schema.sql", SCHEMA), ("visit.toml", policy)]
 }
 
-fn post(server: &Server, path: &str, body: &Json) -> Json {
-    let reply = http::post(server.http, path, "application/json", &body.to_string()).unwrap();
-    assert_eq!(reply.status, 200, "{}", reply.body);
-    reply.json()
-}
-
 fn visits(server: &Server) -> Json {
     let query = json!({ "sql": "SELECT home || user_name FROM visits ORDER BY id" });
-    post(server, "/api/v1/sql", &query)["results"][0]["rows"].clone()
+    server.post_ok("/api/v1/sql", &query)["results"][0]["rows"].clone()
 }
 
 #[test]
@@ -52,11 +46,11 @@ fn inputs_apply_once_on_every_protocol_through_a_follower() {
     let (leader, follower) = (&cluster.nodes[leader], &cluster.nodes[(leader + 1) % 3]);
     deploy_ok(follower, "site", &pack(POLICY), None);
     let event = |id| json!({ "id": id, "user_name": "Ann", "code": "unstored" });
-    let first = post(follower, "/visits", &event("a"));
+    let first = follower.post_ok("/visits", &event("a"));
     for id in ["a", "b"] {
         line::succeed(&mut follower.connect(), "Visit", &[id.into(), "ANN".into(), "unstored".into()]);
     }
-    post(follower, "/api/v1/procedures/Visit", &json!({ "parameters": event("c") }));
+    follower.post_ok("/api/v1/procedures/Visit", &json!({ "parameters": event("c") }));
     produce(leader, "visit_events", &["a", "d"].map(|id| event(id).to_string()));
     assert_eq!(visits(follower), json!([["ua!ann"], ["ub!ann"], ["uc!ann"], ["ud!ann"]]));
     // The first record cannot be decoded, and the second conflicts with an earlier event.
@@ -69,11 +63,11 @@ fn inputs_apply_once_on_every_protocol_through_a_follower() {
 
     let changed = POLICY.replace("* 2", "* 3");
     let body = json!({ "files": { "schema.sql": SCHEMA, "visit.toml": changed } }).to_string();
-    let backtest = http::post(leader.http, "/api/v1/packs/site/backtest", "application/json", &body).unwrap();
+    let backtest = leader.post("/api/v1/packs/site/backtest", &body);
     for reply in [backtest, deploy(leader, "site", &pack(&changed), None)] {
         assert!(reply.status == 200 && reply.body.contains("computes points differently"), "{}", reply.body);
     }
-    assert_eq!(post(follower, "/visits", &event("a")), first);
+    assert_eq!(follower.post_ok("/visits", &event("a")), first);
     run_cli(leader, &["rules", "erase", "site", "visitor", "aNN", "--keep-files"]);
     assert_eq!(visits(leader), json!([]));
 }
@@ -93,7 +87,7 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
             let schema =
                 json!({ "schemaType": format.to_uppercase(), "schema": schema.replace("NAME", name) });
             let number =
-                post(&server, &format!("/subjects/{name}/versions"), &schema)["id"].as_u64().unwrap();
+                server.post_ok(&format!("/subjects/{name}/versions"), &schema)["id"].as_u64().unwrap();
             format!("\0\0\0\0{}{}", char::from(number as u8), data.replace('?', id).replace("NAME", name))
         };
         deploy_ok(&server, "site", &pack(&policy), None);
@@ -104,7 +98,7 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
         produce(&server, "visit_events", &[record("b", "other"), record("c", "user_name")]);
         read(&server, "visit_events.errors", 1);
         assert_eq!(visits(&server), json!([[null], ["xc!ann"]]), "{format}");
-        let reply = http::post(server.http, "/visits", "application/json", r#"{"id": "d", "other": 1}"#);
+        let reply = http::post_json(server.http, "/visits", r#"{"id": "d", "other": 1}"#);
         assert_eq!(reply.unwrap().status, 422);
     }
 }
@@ -131,9 +125,9 @@ fn import_splits_large_events_and_rejects_oversized_options() {
     deploy_ok(&server, "site", &[("schema.sql", schema.as_str()), ("visit.toml", policy.as_str())], None);
     let rows = Vec::from_iter((0..7).map(|id| json!([id, "2026-03-02 10:00:00", "a".repeat(500)])));
     let mut body = json!({ "columns": ["id", "at", "user_name"], "rows": rows });
-    let result = post(&server, path, &body);
+    let result = server.post_ok(path, &body);
     assert_eq!(json!([result["imported"], result["duplicates"]]), json!([7, 0]), "{result}");
     body["time_format"] = json!("%n".repeat(1000));
-    let reply = http::post(server.http, path, "application/json", &body.to_string()).unwrap();
+    let reply = server.post(path, &body);
     assert!(reply.status == 422 && reply.body.contains("the limit is 1024 bytes"), "{}", reply.body);
 }

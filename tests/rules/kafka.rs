@@ -134,7 +134,7 @@ fn payment_is_deduplicated_across_http_and_kafka() {
     let mut server = start();
     let at = seconds(&server);
     let post = |server: &Server, payment: &Json| {
-        let reply = http::post(server.http, "/api/v1/transactions", "application/json", &payment.to_string());
+        let reply = http::post_json(server.http, "/api/v1/transactions", &payment);
         let reply = reply.expect("a response");
         assert_eq!(reply.status, 200, "{}", reply.body);
         reply.body
@@ -154,7 +154,7 @@ fn payment_is_deduplicated_across_http_and_kafka() {
 
     // A different payment with the same ID is rejected over both protocols.
     let other = payment("tx1", "account123", 1, at);
-    let reply = http::post(server.http, "/api/v1/transactions", "application/json", &other.to_string());
+    let reply = http::post_json(server.http, "/api/v1/transactions", &other);
     let reply = reply.expect("a response");
     assert!(reply.status == 409 && reply.body.contains("a different amount"), "{}", reply.body);
     produce(&server, &[other]);
@@ -284,7 +284,7 @@ fn large_batch_is_evaluated_in_order() {
     produce_to(&server, "visits", &records, true);
     for (action, expected) in [("ACCEPT", "id < '0600'"), ("REVIEW", "id >= '0600'")] {
         let count = format!("SELECT COUNT(*) FROM visits WHERE action = '{action}' AND {expected}");
-        let count = line::succeed(&mut server.connect(), "@AdHoc", &[Value::from(count.as_str())]);
+        let count = server.volt_sql(&count);
         assert_eq!(count, Some(Value::BigInt(if action == "ACCEPT" { 600 } else { 300 })));
     }
 }
@@ -316,12 +316,10 @@ fn events_without_ids_get_unique_decision_ids_across_partitions() {
         kafka.topic = 'used'\notherwise.action = 'PASS'";
     let server = Server::with(&Settings::default());
     let pack = json!({ "files": { "schema.sql": schema, "uses.toml": policy } }).to_string();
-    let deployed =
-        http::post(server.http, "/api/v1/packs/uses", "application/json", &pack).expect("a response");
+    let deployed = server.post("/api/v1/packs/uses", &pack);
     assert_eq!(deployed.status, 200, "{}", deployed.body);
     produce_to(&server, "used", &Vec::from_iter((0..EVENTS).map(|who| json!({ "who": who }))), true);
     let query = json!({ "sql": "SELECT COUNT(DISTINCT id) FROM uses" }).to_string();
-    let counted =
-        http::post(server.http, "/api/v1/sql", "application/json", &query).expect("a response").body;
+    let counted = server.post("/api/v1/sql", &query).body;
     assert!(counted.contains(&format!("[[{EVENTS}]]")), "{counted}");
 }

@@ -3,9 +3,9 @@
 
 use super::pack_directory;
 use crate::support::{
-    Server, Settings,
+    Server, Settings, ad_hoc,
     cluster::{Cluster, failovers, report, run_cli},
-    files, http, line, wait,
+    files, http, wait,
 };
 use serde_json::{Value as Json, json};
 use std::fs;
@@ -57,7 +57,7 @@ impl Analyst {
 fn spend(server: &Server, wallet: u32, id: u32, cents: u32) -> Json {
     let body = json!({ "wallet_id": format!("w{wallet}"), "spend_id": format!("s{id}"), "cents": cents })
         .to_string();
-    let post = || http::post(server.http, "/api/v1/wallet/spends", "application/json", &body).ok();
+    let post = || http::post_json(server.http, "/api/v1/wallet/spends", &body).ok();
     wait::until(|| post().filter(|reply| reply.status == 200)).expect("a decision").json()["action"].take()
 }
 
@@ -196,7 +196,7 @@ fn four_eyes_approval_requires_an_identical_change() {
     analyst.rules(&server, "rollback wallet --author ann", "is proposed");
     analyst.edit(&[("50000", "100")]);
     analyst.rules(&server, "deploy ~/wallet --author bob", "is proposed");
-    assert!(!server.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
+    assert!(!ad_hoc::response(&mut server.connect(), "DROP PACK wallet").is_success());
     assert_eq!(spend(&server, 9, 9, 500), "BLOCK");
 }
 
@@ -211,7 +211,7 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
     let deploy = |author: &str, lasts: &str, rules: Json| {
         let guard = json!({ "lasts": lasts, "rules": { "spends": rules } });
         let body = json!({ "files": files, "author": author, "guard": guard }).to_string();
-        http::post(server.http, "/api/v1/packs/wallet", "application/json", &body).unwrap().json()
+        server.post("/api/v1/packs/wallet", &body).json()
     };
     deploy("ann", "0s", json!({ "over_limit": 70_000, "burst": 0 }));
     for (lasts, rules) in [
@@ -259,7 +259,7 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
 
     analyst.rules(node, "deploy ~/wallet --author ann", "is proposed");
     analyst.rules(node, "deploy ~/wallet --author bob", "is active");
-    assert!(!node.connect().call("@AdHoc", &[Value::from("DROP PACK wallet")]).unwrap().is_success());
+    assert!(!ad_hoc::response(&mut node.connect(), "DROP PACK wallet").is_success());
     let directory = tempfile::tempdir().unwrap();
     let copy = files::copy_pack("bank", directory.path());
     let deploy = |author| {
@@ -307,7 +307,7 @@ fn deployments_and_findings_survive_leader_failover() {
     let alerts = wait::until(alerts).expect("all findings are published");
     (0..rounds * 30).for_each(|id| assert_eq!(alerts.matches(&format!("\"s{id}\"")).count(), 1, "s{id}"));
     assert_eq!(alerts.matches("known_fraud").count() as u32, rounds);
-    let frozen = line::succeed(&mut node.connect(), "@AdHoc", &[Value::from("SELECT COUNT(*) FROM wallets")]);
+    let frozen = node.volt_sql("SELECT COUNT(*) FROM wallets");
     assert_eq!(frozen, Some(Value::BigInt(rounds.into())));
     assert_eq!(spend(node, 29, 1_000_000, 1), "REVIEW");
     analyst.rules(node, "verify wallet", &format!("{} decisions, 0 differ", rounds * 30 + 1));

@@ -48,12 +48,8 @@ fn cli(server: &Server, directory: &Path, line: &str) -> Result<String, String> 
     if output.status.success() { Ok(text) } else { Err(text) }
 }
 
-fn post(server: &Server, path: &str, body: &Json) -> Reply {
-    http::post(server.http, path, "application/json", &body.to_string()).unwrap()
-}
-
 fn score(server: &Server, id: &str) -> f64 {
-    let reply = post(server, "/pay", &json!({ "payer": 1, "id": id, "cents": 1 }));
+    let reply = server.post("/pay", &json!({ "payer": 1, "id": id, "cents": 1 }));
     reply.json()["reasons"][0].as_str().expect(&reply.body).parse().unwrap()
 }
 
@@ -73,7 +69,7 @@ fn large_models_survive_restart_and_failover() {
     for line in ["rules backtest shop", "rules shadow shop", "rules deploy shop"] {
         run(node, line);
     }
-    let edited = post(node, "/api/v1/packs/shop/edit", &json!({})).json();
+    let edited = node.post("/api/v1/packs/shop/edit", &json!({})).json();
     assert!(edited["policies"][0]["scope"]["definitions"]["fraud"].is_string(), "{edited}");
     let draft = json!({ "files": edited["files"], "base": 1 }).to_string();
     node.request(&node.credentials, "PUT", "/api/v1/packs/shop/drafts/a", &draft).unwrap();
@@ -111,10 +107,10 @@ fn configured_model_is_stored_and_removed_model_is_an_error() {
 
     let path = format!("/api/v1/model-files/{}", model_store::hash(b"abc"));
     for (data, status) in [("eHl6", 409), ("YWJj", 200)] {
-        assert_eq!(post(&server, &path, &json!({ "bytes": 3 })).json()["chunks"], 0);
-        assert_eq!(post(&server, &format!("{path}/0"), &json!({ "data": data })).status, status);
+        assert_eq!(server.post(&path, &json!({ "bytes": 3 })).json()["chunks"], 0);
+        assert_eq!(server.post(&format!("{path}/0"), &json!({ "data": data })).status, status);
     }
-    assert_eq!(post(&server, &path, &json!({ "bytes": 3 })).json()["complete"], true);
+    assert_eq!(server.post(&path, &json!({ "bytes": 3 })).json()["complete"], true);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 //! and nanoseconds.
 
 use super::write_pack;
-use crate::support::{Server, Settings, http, line, wait};
+use crate::support::{Server, Settings, ad_hoc, wait};
 use rdkafka::{
     ClientConfig,
     producer::{BaseProducer, BaseRecord, Producer as _},
@@ -65,7 +65,7 @@ fn common_timestamp_formats_are_parsed_over_http_and_kafka() {
             ("/api/v1/procedures/PAYMENTS.insert", format!(r#"{{"parameters": {}}}"#, event(number + 1, at))),
         ];
         for (path, body) in calls {
-            let reply = http::post(server.http, path, "application/json", &body).expect("a response");
+            let reply = server.post(path, &body);
             assert_eq!(reply.status, 200, "{path} {at}: {}", reply.body);
         }
         for (id, topic) in [(number + 2, "events"), (number + 3, "rows")] {
@@ -80,14 +80,14 @@ fn common_timestamp_formats_are_parsed_over_http_and_kafka() {
     for (number, (at, expected)) in times.iter().enumerate() {
         for id in 10 * number..10 * number + 4 {
             let query = format!("SELECT at FROM payments WHERE payment_id = {id}");
-            let stored = line::succeed(&mut connection, "@AdHoc", &[Value::from(query.as_str())]);
+            let stored = ad_hoc::value(&mut connection, &query);
             assert_eq!(stored, parse_timestamp(expected).map(Value::Timestamp), "{id}: {at}");
         }
     }
 
     // An incomplete UTC offset is rejected.
     let body = json!({ "user_id": "u", "payment_id": 99, "at": "2026-03-02T10:00:00+1" }).to_string();
-    let reply = http::post(server.http, "/pay", "application/json", &body).expect("a response");
+    let reply = server.post("/pay", &body);
     assert!(reply.status == 422 && reply.body.contains("YYYY-MM-DD"), "{}", reply.body);
 }
 
@@ -97,8 +97,7 @@ fn an_epoch_value_in_the_wrong_unit_gets_a_422_that_names_the_field() {
     let server = Server::with(&Settings { packs, ..Settings::default() });
     for timestamp in [1_772_445_i64, 1_772_445_600_000] {
         let body = json!({ "transaction_id": "t", "account_id": "a", "amount": 1, "timestamp": timestamp });
-        let reply =
-            http::post(server.http, "/api/v1/transactions", "application/json", &body.to_string()).unwrap();
+        let reply = server.post("/api/v1/transactions", &body);
         assert_eq!(reply.status, 422, "{}", reply.body);
         assert!(reply.body.contains(r#""timestamp""#) && reply.body.contains("unit"), "{}", reply.body);
     }

@@ -1,7 +1,7 @@
 //! Tests of `rules export` and of backtests on files, which must agree with live decisions.
 
 use super::write_pack;
-use crate::support::{Server, Settings, http};
+use crate::support::{Server, Settings};
 use rand::{Rng, SeedableRng, rngs::SmallRng, seq::SliceRandom};
 use serde_json::{Value as Json, json};
 use std::{
@@ -106,13 +106,8 @@ impl Workspace {
 /// Sends random events, and each label just before the first event that may see it. Returns the responses and
 /// a file with the same events out of order.
 fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
-    let post = |path: &str, body: Json| {
-        let reply = http::post(server.http, path, "application/json", &body.to_string()).expect("a response");
-        assert_eq!(reply.status, 200, "{}", reply.body);
-        reply.json()
-    };
     let label = |(_, label): (i64, Json)| {
-        drop(post("/api/v1/packs/shop/policies/pay/labels", json!({ "labels": [label] })))
+        drop(server.post_ok("/api/v1/packs/shop/policies/pay/labels", &json!({ "labels": [label] })))
     };
     let (mut responses, mut pending, mut hours) = (Vec::new(), Vec::new(), vec![String::new(); 30]);
     for (hour, lines) in (0..).zip(&mut hours) {
@@ -121,9 +116,9 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
             pending.extract_if(.., |(known_us, _)| *known_us <= at_us).for_each(label);
             let (customer, cents, at) = (random.random_range(0..5), random.random_range(1..1000), iso(at_us));
             let shop = [None, Some("a"), Some("A"), Some("b"), Some("c")][random.random_range(0..5)];
-            let response = post(
+            let response = server.post_ok(
                 "/pay",
-                json!({ "id": id, "at": at, "customer_id": customer, "shop_id": shop, "cents": cents }),
+                &json!({ "id": id, "at": at, "customer_id": customer, "shop_id": shop, "cents": cents }),
             );
             let name = ["", "fraud", "genuine"][random.random_range(0..3)];
             let known_us = at_us + random.random_range(0..5) * HOUR_US;

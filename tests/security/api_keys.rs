@@ -38,7 +38,9 @@ fn api_key_works_on_every_port_until_revoked() {
     let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
     let mut postgres = PostgresClient::log_in(server.postgres, USER, &key).unwrap();
     let mut kafka = kafka_login(&server, USER, &key).unwrap();
-    assert!(sql(&mut volt, "SELECT 1").is_success() && postgres.query("SELECT 1").contains("D 1"));
+    assert!(
+        ad_hoc::response(&mut volt, "SELECT 1").is_success() && postgres.query("SELECT 1").contains("D 1")
+    );
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
 
     assert_recorded(&server, "login|api-key/pay_1|http 127.0.0.1|API key");
@@ -54,7 +56,7 @@ fn api_key_works_on_every_port_until_revoked() {
     printed(&command(&server, &["api-key", "revoke", "pay_1"], ""), true);
     let successor = create(&server, &["--roles", "admin"]);
     assert_eq!([status(&server, &key), status(&server, &successor)], [401, 200]);
-    assert!(sql(&mut volt, "SELECT 1").status_text.contains("is revoked"));
+    assert!(ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("is revoked"));
     assert!(postgres.query("SELECT 1").starts_with("E 28000"));
     assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
 }
@@ -74,8 +76,8 @@ fn api_key_cannot_create_credentials() {
     }
     let ddl = "CREATE ROLE clerk WITH ADMIN;";
     let mut volt = Connection::open_as(&server.volt.into(), &as_password(&key)).unwrap();
-    assert!(sql(&mut volt, ddl).status_text.contains("instead of an API key"));
-    assert!(sql(&mut volt, "CREATE TABLE notes (id INTEGER)").is_success());
+    assert!(ad_hoc::response(&mut volt, ddl).status_text.contains("instead of an API key"));
+    assert!(ad_hoc::response(&mut volt, "CREATE TABLE notes (id INTEGER)").is_success());
 }
 
 /// Returns the body of a deployment whose schema ends with `ddl`.
@@ -114,7 +116,8 @@ fn api_key_expiry_ends_open_connections() {
         Some((Connection::open_as(&server.volt.into(), &as_password(&key)).ok()?, key))
     };
     let (mut volt, key) = ["1s", "4s", "16s"].into_iter().find_map(connect).unwrap();
-    wait::until(|| sql(&mut volt, "SELECT 1").status_text.contains("has expired").then_some(())).unwrap();
+    wait::until(|| ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("has expired").then_some(()))
+        .unwrap();
     assert_eq!(status(&server, &key), 401);
     assert!(printed(&command(&server, &["api-key", "list"], ""), true).contains("expired"));
 }
@@ -127,11 +130,11 @@ fn api_key_works_through_followers_and_across_failover() {
     let key = create(node, &["--roles", "analyst"]);
     assert_eq!(status(node, &key), 200);
     let mut volt = wait::until(|| Connection::open_as(&node.volt.into(), &as_password(&key)).ok()).unwrap();
-    assert!(sql(&mut volt, "SELECT * FROM stations").is_success());
+    assert!(ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     cluster.fail_over();
     cluster.leader();
     assert!(cluster.nodes.iter().all(|node| status(node, &key) == 200));
     administer(&cluster.nodes[follower], "DELETE", "/api/v1/api-keys/pay_1", &json!({}));
-    assert!(!sql(&mut volt, "SELECT * FROM stations").is_success());
+    assert!(!ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     assert!(cluster.nodes.iter().all(|node| status(node, &key) == 401));
 }

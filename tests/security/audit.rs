@@ -11,7 +11,7 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
     add_user(&server, "ann", &["operator"]);
     run_sql(&server, "CREATE TABLE notes (id INTEGER)");
     run_sql(&server, "DELETE FROM cards WHERE name = 'Ann Smith'");
-    assert!(!sql(&mut server.connect(), "CREATE TABLE notes (other FLOAT)").is_success());
+    assert!(!ad_hoc::response(&mut server.connect(), "CREATE TABLE notes (other FLOAT)").is_success());
     // Auditing and logins keep working while writes are paused.
     assert!(volt(&server, "ann").call("@Pause", &[]).unwrap().is_success());
     begin_session(&server, "ann");
@@ -36,7 +36,7 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
         "DROP STREAM tollgate_audit",
         "INSERT INTO tollgate_audit (serial) VALUES (1)",
     ] {
-        assert!(!sql(&mut server.connect(), attempt).is_success(), "{attempt}");
+        assert!(!ad_hoc::response(&mut server.connect(), attempt).is_success(), "{attempt}");
     }
 }
 

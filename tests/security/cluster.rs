@@ -22,8 +22,10 @@ fn all_nodes_accept_same_users_across_failover() {
     // The leader checks the session against the client's address, not the follower's.
     assert_eq!([1, 2].map(|host| status_with(follower, host, &[&cookie])), [200, 401]);
     let mut connection = volt(follower, "gate");
-    assert!(sql(&mut connection, "SELECT * FROM stations").is_success());
-    assert!(sql(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not"));
+    assert!(ad_hoc::response(&mut connection, "SELECT * FROM stations").is_success());
+    assert!(
+        ad_hoc::response(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not")
+    );
     assert_eq!(fetch(&mut kafka(follower, "gate"), "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
     assert!(Connection::open_as(&follower.volt.into(), &user("eve")).is_err());
     assert_eq!(Exchange::send(follower, 1, "POST /api/v1/admin/backup", &[], "{}").reply.status, 401);
@@ -33,8 +35,10 @@ fn all_nodes_accept_same_users_across_failover() {
     cluster.fail_over();
     cluster.leader();
     assert!(cluster.nodes.iter().all(|node| status_with(node, 1, &[&cookie]) == 200));
-    assert!(sql(&mut connection, "SELECT * FROM stations").is_success());
-    assert!(sql(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not"));
+    assert!(ad_hoc::response(&mut connection, "SELECT * FROM stations").is_success());
+    assert!(
+        ad_hoc::response(&mut connection, "DELETE FROM stations").status_text.contains("user gate may not")
+    );
     assert_recorded(&cluster.nodes[leader], &at_follower);
     printed(&command(&cluster.nodes[leader], &["audit", "verify"], ""), true);
 }
@@ -66,7 +70,9 @@ fn client_certificate_identity_is_forwarded_over_cluster_tls() {
     assert_eq!(follower.request(&gate, "GET", "/api/v1/users", "").unwrap().status, 403);
     let mut connection = wait::until(|| Connection::open_as(&follower.volt.into(), &gate).ok()).unwrap();
     line::new_card(&mut connection, 1, 0);
-    assert!(sql(&mut connection, "DROP TABLE trips").status_text.contains("user gate-7 may not"));
+    assert!(
+        ad_hoc::response(&mut connection, "DROP TABLE trips").status_text.contains("user gate-7 may not")
+    );
 }
 
 #[test]
@@ -127,8 +133,8 @@ fn follower_connection_does_not_inherit_recreated_user() {
     let mut idle = wait::until(|| Connection::open_as(&follower.volt.into(), &user("sam")).ok()).unwrap();
     administer(leader, "DELETE", "/api/v1/users/sam", &json!({}));
     add_user(leader, "sam", &["admin"]);
-    assert!(!sql(&mut idle, "CREATE TABLE t (n INTEGER)").is_success());
-    assert!(sql(&mut volt(leader, "sam"), "CREATE TABLE t (n INTEGER)").is_success());
+    assert!(!ad_hoc::response(&mut idle, "CREATE TABLE t (n INTEGER)").is_success());
+    assert!(ad_hoc::response(&mut volt(leader, "sam"), "CREATE TABLE t (n INTEGER)").is_success());
 }
 
 #[test]

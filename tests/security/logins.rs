@@ -45,7 +45,9 @@ fn first_user_enables_authentication_and_passwords_are_not_stored() {
     assert!(printed(&add(&server, "ann", "analyst", PASSWORD), false).contains("the role admin"));
     assert!(printed(&add(&server, "ann", "admin", "short"), false).contains("at least 12 characters"));
     assert!(printed(&add(&server, "ann", "admin", PASSWORD), true).contains("TOLLGATE_USER=ann"));
-    assert!(sql(&mut before, "SELECT * FROM cards").status_text.contains("reconnect and log in"));
+    assert!(
+        ad_hoc::response(&mut before, "SELECT * FROM cards").status_text.contains("reconnect and log in")
+    );
     assert!(printed(&command(&server, &["user", "list"], ""), false).contains("TOLLGATE_USER"));
 
     server.credentials = user("ann");

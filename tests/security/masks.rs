@@ -74,7 +74,7 @@ fn personal_columns_are_masked_wherever_they_are_read() {
         ];
         let mut seen: Vec<String> = queries
             .iter()
-            .map(|query| format!("{:?}", sql(&mut connection, query).into_first_table().rows))
+            .map(|query| format!("{:?}", ad_hoc::response(&mut connection, query).into_first_table().rows))
             .collect();
         let paths = [
             "streams/LETTERS",
@@ -110,13 +110,16 @@ fn personal_columns_are_masked_wherever_they_are_read() {
 
     let mut clerk = volt(&server, "clerk");
     assert!(
-        sql(&mut clerk, "SELECT id FROM orders WHERE email LIKE 'ann%'").into_first_table().rows.is_empty(),
+        ad_hoc::response(&mut clerk, "SELECT id FROM orders WHERE email LIKE 'ann%'")
+            .into_first_table()
+            .rows
+            .is_empty(),
         "a filter must not reveal a masked value"
     );
     check_sql_over_http(&server);
-    assert!(sql(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
+    assert!(ad_hoc::response(&mut clerk, "UPDATE orders SET id = pan").status_text.contains("PERSONAL"));
     assert!(
-        sql(&mut clerk, "SELECT * FROM tollgate_accounts")
+        ad_hoc::response(&mut clerk, "SELECT * FROM tollgate_accounts")
             .status_text
             .contains("table tollgate_accounts does not exist")
     );

@@ -14,7 +14,7 @@ mod sign_on;
 mod tls;
 
 use crate::support::{
-    Server, Settings, kafka_client::KafkaClient, postgres_client::PostgresClient, security::*, wait,
+    Server, Settings, ad_hoc, kafka_client::KafkaClient, postgres_client::PostgresClient, security::*, wait,
 };
 use serde_json::{Value as Json, json};
 use std::{
@@ -22,7 +22,7 @@ use std::{
     net::TcpStream,
     process::{Output, Stdio},
 };
-use tollgate_client::{CallResponse, Connection, Credentials};
+use tollgate_client::{Connection, Credentials};
 use tollgate_protocol::kafka::messages::{
     ErrorCode, Request, Response,
     fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData},
@@ -32,13 +32,8 @@ use tollgate_protocol::kafka::messages::{
 };
 use tollgate_schema::value::Value;
 
-fn sql(connection: &mut Connection, text: &str) -> CallResponse {
-    connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).unwrap()
-}
-
 fn run_sql(server: &Server, text: &str) {
-    let response = sql(&mut server.connect(), text);
-    assert!(response.is_success(), "{text}: {}", response.status_text);
+    ad_hoc::rows(&mut server.connect(), text);
 }
 
 fn volt(server: &Server, name: &str) -> Connection {

@@ -321,10 +321,14 @@ fn user_changes_apply_to_open_connections() {
     let server = Server::with(&secured());
     add_user_with(&server, "gate", &["SQLREAD", "STREAMREAD"]);
     let (mut volt, mut kafka) = (volt(&server, "gate"), kafka(&server, "gate"));
-    assert!(sql(&mut volt, "SELECT * FROM stations").is_success());
+    assert!(ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
     administer(&server, "POST", "/api/v1/roles/gate", &json!({ "grants": [] }));
-    assert!(sql(&mut volt, "SELECT * FROM stations").status_text.contains("requires a role with SQLREAD"));
+    assert!(
+        ad_hoc::response(&mut volt, "SELECT * FROM stations")
+            .status_text
+            .contains("requires a role with SQLREAD")
+    );
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::TopicAuthorizationFailed);
     administer(&server, "POST", "/api/v1/users/gate", &json!({ "disabled": true }));
     assert!(volt.call("@Ping", &[]).unwrap().status_text.contains("disabled"));

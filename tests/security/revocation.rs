@@ -45,7 +45,7 @@ fn connections_do_not_inherit_recreated_user() {
         (volt(&server, "sam"), postgres(&server, "sam"), kafka(&server, "sam"));
     administer(&server, "DELETE", "/api/v1/users/sam", &json!({}));
     add_user(&server, "sam", &["admin"]);
-    assert!(sql(&mut volt, "SELECT 1").status_text.contains("removed"));
+    assert!(ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("removed"));
     assert!(postgres.query("SELECT 1").starts_with("E 28000"));
     assert!(kafka.try_request(11, &fetch_request("FRAUD")).is_err());
 }

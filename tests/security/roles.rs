@@ -1,7 +1,7 @@
 //! Roles that the schema declares.
 
-use super::{add_user, run_sql, secured, sql, volt};
-use crate::support::{Server, wait};
+use super::{add_user, run_sql, secured, volt};
+use crate::support::{Server, ad_hoc, wait};
 use serde_json::json;
 use tollgate_schema::value::Value;
 
@@ -12,7 +12,7 @@ fn schema_role_grants_permissions_until_dropped() {
         &server,
         "CREATE TABLE notes (n INTEGER); CREATE ROLE Reader WITH SQLREAD; CREATE ROLE monitor WITH ADMIN",
     );
-    let rejection = sql(&mut server.connect(), "CREATE ROLE wrong WITH EVERYTHING").status_text;
+    let rejection = ad_hoc::response(&mut server.connect(), "CREATE ROLE wrong WITH EVERYTHING").status_text;
     assert!(rejection.contains("role wrong: invalid grant EVERYTHING"), "{rejection}");
     add_user(&server, "rita", &["reader"]);
     add_user(&server, "mona", &["monitor"]);
@@ -26,8 +26,8 @@ fn schema_role_grants_permissions_until_dropped() {
     server.kill();
     server.restart();
     let (mut rita, mut mona) = (volt(&server, "rita"), volt(&server, "mona"));
-    assert!(sql(&mut rita, "SELECT * FROM notes").is_success());
-    assert!(!sql(&mut rita, "INSERT INTO notes VALUES (1)").is_success());
+    assert!(ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success());
+    assert!(!ad_hoc::response(&mut rita, "INSERT INTO notes VALUES (1)").is_success());
     assert!(
         !mona.call("@SystemCatalog", &["SCHEMA".into()]).unwrap().is_success(),
         "the built-in role takes precedence"
@@ -40,9 +40,12 @@ fn schema_role_grants_permissions_until_dropped() {
     );
     wait::until(|| server.log().contains("user rita does not exist or is not allowed to call").then_some(()))
         .unwrap();
-    assert_eq!(sql(&mut rita, "SELECT COUNT(*) FROM notes").into_first_table().rows, [[Value::BigInt(0)]]);
+    assert_eq!(
+        ad_hoc::response(&mut rita, "SELECT COUNT(*) FROM notes").into_first_table().rows,
+        [[Value::BigInt(0)]]
+    );
 
     run_sql(&server, "DROP ROLE reader");
-    wait::until(|| (!sql(&mut rita, "SELECT * FROM notes").is_success()).then_some(()))
+    wait::until(|| (!ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success()).then_some(()))
         .expect("the open connection loses the permission");
 }

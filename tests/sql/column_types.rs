@@ -42,10 +42,6 @@ fn run(server: &Server, arguments: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-fn post(server: &Server, path: &str, body: Value) -> Value {
-    http::post(server.http, path, "application/json", &body.to_string()).unwrap().json()
-}
-
 #[test]
 fn rules_read_booleans_and_ignore_uuid_spelling() {
     let (server, directory) = (Server::start(), tempfile::tempdir().unwrap());
@@ -56,20 +52,23 @@ fn rules_read_booleans_and_ignore_uuid_spelling() {
     run(&server, &["rules", "deploy", pack.to_str().unwrap()]);
     let ride = |digit: &str, rider: &str, emulator: Option<bool>, rules: &[&str]| {
         let event = json!({ "id": digit.repeat(32), "rider_id": rider, "emulator": emulator });
-        assert_eq!(post(&server, "/v1/rides", event), json!({ "rules": rules, "emulator": emulator }));
+        assert_eq!(server.post("/v1/rides", &event).json(), json!({ "rules": rules, "emulator": emulator }));
     };
     let respelled = RIDER.to_uppercase().replace('-', "");
     ride("a", RIDER, Some(true), &["emulated"]);
     ride("b", &respelled, Some(false), &["switched"]);
     // This is a retry, so it does not see the second ride.
     ride("A", &respelled, Some(true), &["emulated"]);
-    post(&server, "/api/v1/packs/rides/policies/promo/labels", json!({ "labels": [["A".repeat(32), true]] }));
-    post(&server, "/api/v1/procedures/riders.insert", json!({ "parameters": [respelled, true] }));
-    post(&server, "/api/v1/lists/banned", json!({ "put": [{ "entry": respelled }] }));
+    server
+        .post("/api/v1/packs/rides/policies/promo/labels", &json!({ "labels": [["A".repeat(32), true]] }))
+        .json();
+    server.post("/api/v1/procedures/riders.insert", &json!({ "parameters": [respelled, true] })).json();
+    server.post("/api/v1/lists/banned", &json!({ "put": [{ "entry": respelled }] })).json();
     ride("c", RIDER, None, &["unknown", "fraudster", "trusted", "banned"]);
 
     let get = |path: &str| http::get(server.http, path).unwrap().json();
-    let selected = post(&server, "/api/v1/procedures/riders.select", json!({ "parameters": [respelled] }));
+    let selected =
+        server.post("/api/v1/procedures/riders.select", &json!({ "parameters": [respelled] })).json();
     assert_eq!(selected["results"][0]["rows"], json!([[RIDER, true]]), "{selected}");
     let mut pages = (0..server.partitions)
         .map(|partition| get(&format!("/api/v1/streams/decided?partition={partition}")));
@@ -126,7 +125,7 @@ fn create_samples(server: &Server) {
 }
 
 fn rows(server: &Server, sql: &str, parameters: Value) -> Value {
-    let response = post(server, "/api/v1/sql", json!({ "sql": sql, "parameters": parameters }));
+    let response = server.post("/api/v1/sql", &json!({ "sql": sql, "parameters": parameters })).json();
     assert_eq!(response["status"], "ok", "{sql}: {response}");
     response["results"][0]["rows"].clone()
 }
@@ -156,7 +155,7 @@ fn json_results_round_trip_as_parameters() {
     }
 
     for (sql, invalid) in [("SELECT ?::bytea", json!("text")), ("SELECT ?::date", json!(20_240_305))] {
-        let response = post(&server, "/api/v1/sql", json!({ "sql": sql, "parameters": [invalid] }));
+        let response = server.post("/api/v1/sql", &json!({ "sql": sql, "parameters": [invalid] })).json();
         assert_ne!(response["status"], "ok", "{sql}");
     }
 }

@@ -1,16 +1,13 @@
 //! CHECK constraints and PostgreSQL column types outside SQL: procedures, schema files and restarts.
 
-use crate::support::{Server, Settings, http, postgres_client::PostgresClient};
+use crate::support::{Server, Settings, ad_hoc, postgres_client::PostgresClient};
 use serde_json::{Value as Json, json};
 use std::fs;
 use tollgate_registry::Registry;
 use tollgate_schema::value::Value;
 
 fn sql(server: &Server, text: &str) -> Json {
-    let body = json!({ "sql": text }).to_string();
-    let reply = http::post(server.http, "/api/v1/sql", "application/json", &body).unwrap();
-    assert_eq!(reply.status, 200, "{text}: {}", reply.body);
-    serde_json::from_str::<Json>(&reply.body).unwrap()["results"][0].take()
+    server.post_ok("/api/v1/sql", &json!({ "sql": text }))["results"][0].take()
 }
 
 /// Calls a procedure on the VoltDB port and returns its error, which is empty on success.
@@ -42,7 +39,7 @@ fn procedures_obey_types_and_constraints_after_restart() {
     let stored = PostgresClient::connect(server.postgres)
         .query("SELECT fee::text, due::timestamp::text, extra::text FROM fees");
     assert!(stored.contains(r#"1.10|2026-03-02 00:00:00|{"a": 2, "b": 1}"#), "{stored}");
-    let thirds = server.connect().call("@AdHoc", &[Value::from("SELECT third FROM thirds")]).unwrap();
+    let thirds = ad_hoc::response(&mut server.connect(), "SELECT third FROM thirds");
     assert_eq!(thirds.into_first_table().rows[0][0].to_string(), "0.333333333333");
 }
 

@@ -1,10 +1,6 @@
 //! SQL over HTTP: `POST /api/v1/sql` with JSON and CSV results and stale reads, and the MCP endpoint.
 
-use crate::support::{
-    Server, Settings, http,
-    lake::{settings, sql},
-    line,
-};
+use crate::support::{Server, Settings, ad_hoc, http, lake::settings};
 use serde_json::{Value as Json, json};
 use tollgate_schema::value::Value;
 
@@ -28,7 +24,7 @@ fn sql_over_http_and_mcp() {
     json_and_csv(&server);
     error_responses(&server);
     mcp(&server);
-    assert_eq!(sql(&mut server.connect(), "SELECT COUNT(*) FROM things"), [[Value::BigInt(2)]]);
+    assert_eq!(ad_hoc::rows(&mut server.connect(), "SELECT COUNT(*) FROM things"), [[Value::BigInt(2)]]);
 }
 
 fn json_and_csv(server: &Server) {
@@ -107,9 +103,8 @@ fn mcp(server: &Server) {
 #[test]
 fn stale_query_counts_rows_once_during_concurrent_writes() {
     let server = Server::with(&Settings { partitions: 1, ..Settings::default() });
-    let sql = |connection: &mut _, text: &str| line::succeed(connection, "@AdHoc", &[text.into()]);
     let mut connection = server.connect();
-    sql(
+    ad_hoc::value(
         &mut connection,
         "CREATE TABLE visits (k INTEGER NOT NULL, at TIMESTAMP NOT NULL, old INTEGER, room DECIMAL);
         PARTITION TABLE visits ON COLUMN k; CREATE INDEX visits_of ON visits (k, at)",
@@ -118,7 +113,7 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
         let rows = format!("generate_series({first}, {}) AS s (n)", first + count - 1);
         format!("INSERT INTO visits SELECT MOD(n, 9000), TO_TIMESTAMP(SECOND, n), {old}, 0 FROM {rows}")
     };
-    (0..5).for_each(|part| _ = sql(&mut connection, &insert(part * 50_000, 50_000, 1)));
+    (0..5).for_each(|part| _ = ad_hoc::value(&mut connection, &insert(part * 50_000, 50_000, 1)));
     for moves in [false, true] {
         std::thread::scope(|scope| {
             let dashboard = scope.spawn(|| {
@@ -133,9 +128,12 @@ fn stale_query_counts_rows_once_during_concurrent_writes() {
                 );
             });
             for round in (0..300).take_while(|_| !dashboard.is_finished()) {
-                sql(&mut connection, &insert(if moves { 0 } else { 250_000 } + round * 200, 200, 0));
+                ad_hoc::value(
+                    &mut connection,
+                    &insert(if moves { 0 } else { 250_000 } + round * 200, 200, 0),
+                );
                 if moves {
-                    sql(&mut connection, &format!("UPDATE visits SET at = NOW WHERE k = {round}"));
+                    ad_hoc::value(&mut connection, &format!("UPDATE visits SET at = NOW WHERE k = {round}"));
                 }
             }
         });

@@ -1,6 +1,6 @@
 //! Online schema changes, including changes under load and recovery after a crash.
 
-use crate::support::{Server, http, line, wait};
+use crate::support::{Server, ad_hoc, line, wait};
 use serde_json::json;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tollgate_client::Connection;
@@ -12,12 +12,8 @@ fn run(connection: &mut Connection, text: &str) -> Result<Vec<Vec<Value>>, Strin
     if response.is_success() { Ok(response.into_first_table().rows) } else { Err(response.status_text) }
 }
 
-fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    run(connection, text).unwrap_or_else(|error| panic!("{text}: {error}"))
-}
-
 fn count(connection: &mut Connection, table: &str) -> i64 {
-    let rows = sql(connection, &format!("SELECT COUNT(*) FROM {table}"));
+    let rows = ad_hoc::rows(connection, &format!("SELECT COUNT(*) FROM {table}"));
     rows[0][0].as_integer().expect("an integer count")
 }
 
@@ -25,39 +21,44 @@ fn count(connection: &mut Connection, table: &str) -> i64 {
 fn create_alter_and_drop_table_online() {
     let mut server = Server::start();
     let mut connection = server.connect();
-    sql(
+    ad_hoc::rows(
         &mut connection,
         "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id));
         PARTITION TABLE shops ON COLUMN id;",
     );
-    let post = |server: &Server, path: &str, body: serde_json::Value| {
-        let path = format!("/api/v1/procedures/{path}");
-        http::post(server.http, &path, "application/json", &body.to_string()).expect("the server responds")
-    };
-    let response = post(&server, "SHOPS.insert", json!({"parameters": {"id": 1, "name": "Ann's"}}));
-    assert_eq!(response.status, 200, "{}", response.body);
-    sql(&mut connection, "ALTER TABLE shops ADD COLUMN city VARCHAR(20) DEFAULT 'Wien' NOT NULL");
-    sql(&mut connection, "CREATE VIEW cities (city, n) AS SELECT city, COUNT(*) FROM shops GROUP BY city");
-    sql(&mut connection, "CREATE INDEX shops_by_name ON shops (name)");
     let response =
-        post(&server, "SHOPS.insert", json!({"parameters": {"id": 2, "name": "Bo's", "city": "Graz"}}));
+        server.post("/api/v1/procedures/SHOPS.insert", &json!({"parameters": {"id": 1, "name": "Ann's"}}));
+    assert_eq!(response.status, 200, "{}", response.body);
+    ad_hoc::rows(&mut connection, "ALTER TABLE shops ADD COLUMN city VARCHAR(20) DEFAULT 'Wien' NOT NULL");
+    ad_hoc::rows(
+        &mut connection,
+        "CREATE VIEW cities (city, n) AS SELECT city, COUNT(*) FROM shops GROUP BY city",
+    );
+    ad_hoc::rows(&mut connection, "CREATE INDEX shops_by_name ON shops (name)");
+    let response = server.post(
+        "/api/v1/procedures/SHOPS.insert",
+        &json!({"parameters": {"id": 2, "name": "Bo's", "city": "Graz"}}),
+    );
     assert_eq!(response.status, 200, "{}", response.body);
     let text = |text: &str| Value::Varchar(text.to_string());
     let cities = [[text("Graz"), Value::BigInt(1)], [text("Wien"), Value::BigInt(1)]];
-    assert_eq!(sql(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
+    assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
 
     server.kill();
     server.restart();
     let mut connection = server.connect();
-    assert_eq!(sql(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
+    assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM cities ORDER BY city"), cities);
     let error =
         run(&mut connection, "ALTER TABLE shops DROP COLUMN city").expect_err("a view depends on the column");
     assert!(error.contains("would invalidate view CITIES"), "{error}");
-    sql(&mut connection, "ALTER TABLE shops DROP COLUMN city CASCADE");
-    assert_eq!(sql(&mut connection, "SELECT * FROM shops WHERE id = 2"), [[Value::Integer(2), text("Bo's")]]);
-    sql(&mut connection, "DROP TABLE shops");
-    assert_eq!(post(&server, "SHOPS.insert", json!({"parameters": {"id": 3}})).status, 404);
-    sql(&mut connection, "CREATE TABLE shops (id BIGINT NOT NULL, PRIMARY KEY (id))");
+    ad_hoc::rows(&mut connection, "ALTER TABLE shops DROP COLUMN city CASCADE");
+    assert_eq!(
+        ad_hoc::rows(&mut connection, "SELECT * FROM shops WHERE id = 2"),
+        [[Value::Integer(2), text("Bo's")]]
+    );
+    ad_hoc::rows(&mut connection, "DROP TABLE shops");
+    assert_eq!(server.post("/api/v1/procedures/SHOPS.insert", &json!({"parameters": {"id": 3}})).status, 404);
+    ad_hoc::rows(&mut connection, "CREATE TABLE shops (id BIGINT NOT NULL, PRIMARY KEY (id))");
     assert_eq!(count(&mut connection, "shops"), 0);
     assert!(server.stop().success(), "{}", server.log());
 }
@@ -69,14 +70,14 @@ fn columns_used_by_compiled_procedures_cannot_be_dropped() {
     let error = run(&mut connection, "ALTER TABLE cards DROP COLUMN balance")
         .expect_err("a procedure uses the column");
     assert!(error.contains("ValidateEntry") && error.contains("BALANCE"), "{error}");
-    sql(&mut connection, "ALTER TABLE cards ADD COLUMN country VARCHAR(2)");
+    ad_hoc::rows(&mut connection, "ALTER TABLE cards ADD COLUMN country VARCHAR(2)");
     line::load(&server);
     line::new_card(&mut connection, 7, 1000);
     let recharge = [Value::Integer(7), Value::Integer(50), Value::Integer(1)];
     assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
-    sql(&mut connection, "UPDATE cards SET country = 'AT' WHERE card_id = 7");
+    ad_hoc::rows(&mut connection, "UPDATE cards SET country = 'AT' WHERE card_id = 7");
     assert!(connection.call("RechargeCard", &recharge).expect("the server responds").is_success());
-    let card = sql(&mut connection, "SELECT balance, country FROM cards WHERE card_id = 7");
+    let card = ad_hoc::rows(&mut connection, "SELECT balance, country FROM cards WHERE card_id = 7");
     assert_eq!(card, [[Value::Integer(1100), Value::Varchar("AT".to_string())]]);
     assert!(server.stop().success(), "{}", server.log());
 }
@@ -87,7 +88,7 @@ fn columns_used_by_compiled_procedures_cannot_be_dropped() {
 fn schema_changes_under_load_survive_crash() {
     let mut server = Server::start();
     let mut connection = server.connect();
-    sql(
+    ad_hoc::rows(
         &mut connection,
         "CREATE TABLE taps (id BIGINT NOT NULL, PRIMARY KEY (id)); PARTITION TABLE taps ON COLUMN id;",
     );
@@ -111,8 +112,8 @@ fn schema_changes_under_load_survive_crash() {
                 written
             });
             let column = format!("ALTER TABLE taps ADD COLUMN c{round} INTEGER DEFAULT {round} NOT NULL");
-            sql(&mut connection, &column);
-            sql(&mut connection, &format!("CREATE TABLE other{round} (id INTEGER)"));
+            ad_hoc::rows(&mut connection, &column);
+            ad_hoc::rows(&mut connection, &format!("CREATE TABLE other{round} (id INTEGER)"));
             wait::pause(std::time::Duration::from_millis(20));
             server.kill();
             stop.store(true, Ordering::Relaxed);
@@ -135,12 +136,15 @@ fn schema_changes_under_load_survive_crash() {
 fn open_connection_sees_updated_default_procedure() {
     let server = Server::start();
     let mut connection = server.connect();
-    sql(&mut connection, "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))");
+    ad_hoc::rows(
+        &mut connection,
+        "CREATE TABLE shops (id INTEGER NOT NULL, name VARCHAR(20), PRIMARY KEY (id))",
+    );
     let before = connection
         .call("SHOPS.insert", &[Value::Integer(1), Value::from("Ann's")])
         .expect("the server responds");
     assert!(before.is_success(), "{}", before.status_text);
-    sql(&mut connection, "ALTER TABLE shops DROP COLUMN name");
+    ad_hoc::rows(&mut connection, "ALTER TABLE shops DROP COLUMN name");
     let after = connection.call("SHOPS.insert", &[Value::Integer(2)]).expect("the server responds");
     assert!(after.is_success(), "{}", after.status_text);
 }

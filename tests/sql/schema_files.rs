@@ -1,12 +1,11 @@
 //! Schemas loaded from SQL files listed in the configuration.
 
 use crate::support::{
-    Server, Settings, http,
+    Server, Settings, ad_hoc,
     kafka_client::{self, KafkaClient},
     wait,
 };
 use std::fs;
-use tollgate_client::Connection;
 use tollgate_protocol::kafka::records::Compression;
 use tollgate_schema::value::Value;
 
@@ -18,26 +17,19 @@ CREATE VIEW customers (customer, n, cents) AS SELECT customer, COUNT(*), SUM(cen
 END
 :";
 
-fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    let response =
-        connection.call("@AdHoc", &[Value::Varchar(text.to_string())]).expect("the server responds");
-    assert!(response.is_success(), "{text}: {}", response.status_text);
-    response.into_first_table().rows
-}
-
 #[test]
 fn loads_tables_from_configured_schema_file() {
     let keys = "schema = [\"shop.sql\"]\n";
     let mut server = Server::with(&Settings { keys, shell: MAKE_SCHEMA, ..Settings::default() });
     let body = r#"{"parameters": {"id": 7, "customer": "Zoe", "cents": 250}}"#;
     let path = "/api/v1/procedures/ORDERS.insert";
-    let response = http::post(server.http, path, "application/json", body).expect("the server responds");
+    let response = server.post(path, body);
     assert_eq!(response.status, 200, "{}", response.body);
     let mut connection = server.connect();
     let order = [Value::Integer(8), Value::Varchar("Zoe".to_string()), Value::BigInt(50)];
     assert!(connection.call("ORDERS.upsert", &order).expect("the server responds").is_success());
     let customers = [[Value::Varchar("Zoe".to_string()), Value::BigInt(2), Value::BigInt(300)]];
-    assert_eq!(sql(&mut connection, "SELECT * FROM customers"), customers);
+    assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM customers"), customers);
 
     // A table appended to the file is created on restart.
     server.kill();
@@ -47,9 +39,9 @@ fn loads_tables_from_configured_schema_file() {
     fs::write(&schema, text).expect("the schema is written");
     server.restart();
     let mut connection = server.connect();
-    assert_eq!(sql(&mut connection, "SELECT * FROM customers"), customers);
-    sql(&mut connection, "INSERT INTO refunds VALUES (7)");
-    assert_eq!(sql(&mut connection, "SELECT id FROM refunds"), [[Value::Integer(7)]]);
+    assert_eq!(ad_hoc::rows(&mut connection, "SELECT * FROM customers"), customers);
+    ad_hoc::rows(&mut connection, "INSERT INTO refunds VALUES (7)");
+    assert_eq!(ad_hoc::rows(&mut connection, "SELECT id FROM refunds"), [[Value::Integer(7)]]);
 
     server.kill();
     fs::write(&schema, "CREATE TABLE wrong (id INTEGERS);").expect("the schema is written");
@@ -96,10 +88,10 @@ fn sqlcmd_file_seeds_rows_once() {
     // The failed start must not have stored any rows.
     write("rows.sql", ROWS.rsplit_once('\n').unwrap().0);
     server.restart();
-    let takings = |server: &Server| sql(&mut server.connect(), "SELECT * FROM takings");
+    let takings = |server: &Server| ad_hoc::rows(&mut server.connect(), "SELECT * FROM takings");
     assert_eq!(takings(&server), [["Graz".into(), Value::BigInt(110)]]);
     server.wait_for_log("skipped EXEC Audit");
-    sql(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
+    ad_hoc::rows(&mut server.connect(), "DELETE FROM tills WHERE nr = 3");
     server.kill();
     write("tills.sql", &format!("CREATE TABLE more (a INTEGER);\n{TILLS}"));
     server.restart();
@@ -107,10 +99,10 @@ fn sqlcmd_file_seeds_rows_once() {
 
     let task =
         "CREATE TASK clear ON SCHEDULE DELAY 9 MILLISECONDS PROCEDURE Clear WITH (1) RUN ON PARTITIONS";
-    sql(&mut server.connect(), task);
+    ad_hoc::rows(&mut server.connect(), task);
     wait::until(|| (takings(&server)[0][1] == Value::BigInt(3)).then_some(()))
         .expect("the task runs in every partition");
-    sql(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
+    ad_hoc::rows(&mut server.connect(), "DROP PROCEDURE Clear CASCADE");
     assert!(!server.connect().call("Clear", &[Value::Integer(1)]).unwrap().is_success());
 }
 
@@ -139,7 +131,7 @@ fn disabling_compiled_schemas_frees_names_and_stream_view_deletes_persist() {
     server.change_config("compiled_schemas = true", "compiled_schemas = false");
     server.restart();
     let mut connection = server.connect();
-    assert_eq!(sql(&mut connection, "DELETE FROM sums WHERE cents > 3"), [[Value::BigInt(37)]]);
+    assert_eq!(ad_hoc::rows(&mut connection, "DELETE FROM sums WHERE cents > 3"), [[Value::BigInt(37)]]);
     let columns = connection.call("@SystemCatalog", &["COLUMNS".into()]).unwrap().into_first_table().rows;
     assert_eq!(columns.iter().filter(|row| row[2] == "COLOURS".into()).count(), 2);
     server.kill();
@@ -152,21 +144,20 @@ fn disabling_compiled_schemas_frees_names_and_stream_view_deletes_persist() {
     server.restart();
     // With `allow_stale`, the query scans the partitions one at a time.
     let body = r#"{"sql": "SELECT colour || cents AS total FROM colours", "allow_stale": true}"#;
-    let response =
-        http::post(server.http, "/api/v1/sql", "application/json", body).expect("the server responds");
+    let response = server.post("/api/v1/sql", body);
     assert!(response.body.contains(r#""red6""#), "{}", response.body);
 }
 
 #[test]
 fn compiled_schemas_can_be_disabled_and_reenabled() {
     let mut server = Server::with(&Settings { keys: "compiled_schemas = true\n", ..Settings::default() });
-    sql(&mut server.connect(), "INSERT INTO stations (station_id, name) VALUES (1, 'Davis')");
-    sql(&mut server.connect(), "ALTER TABLE cards ADD COLUMN colour INTEGER");
+    ad_hoc::rows(&mut server.connect(), "INSERT INTO stations (station_id, name) VALUES (1, 'Davis')");
+    ad_hoc::rows(&mut server.connect(), "ALTER TABLE cards ADD COLUMN colour INTEGER");
     for (before, now) in [(true, false), (false, true)] {
         server.kill();
         server.change_config(&format!("compiled_schemas = {before}"), &format!("compiled_schemas = {now}"));
         server.restart();
-        assert_eq!(sql(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
+        assert_eq!(ad_hoc::rows(&mut server.connect(), "SELECT name FROM stations"), [["Davis".into()]]);
         let response = server.connect().call("RechargeCard", &[1, 1, 1].map(Value::Integer)).unwrap();
         assert_eq!(response.is_success(), now, "{}", response.status_text);
         let record = kafka_client::batch(&["1,1,1".to_string()], Compression::None, None);

@@ -1,18 +1,11 @@
 //! Scheduled tasks (`CREATE TASK`), including their behavior across restarts and failovers.
 
-use crate::support::{Server, Settings, cluster::Cluster, wait};
+use crate::support::{Server, Settings, ad_hoc, cluster::Cluster, wait};
 use std::time::Duration;
 use tollgate_schema::value::Value;
 
-/// Runs SQL and returns the rows of the last result.
-fn sql(server: &Server, text: &str) -> Vec<Vec<Value>> {
-    let mut response = server.connect().call("@AdHoc", &[text.into()]).unwrap();
-    assert!(response.is_success(), "{text}: {}", response.status_text);
-    response.tables.pop().map(|table| table.rows).unwrap_or_default()
-}
-
 fn count(server: &Server, table: &str) -> i64 {
-    sql(server, &format!("SELECT COUNT(*) FROM {table}"))[0][0].as_integer().unwrap()
+    ad_hoc::rows(&mut server.connect(), &format!("SELECT COUNT(*) FROM {table}"))[0][0].as_integer().unwrap()
 }
 
 fn wait_for_rows(server: &Server, table: &str, rows: i64) {
@@ -29,14 +22,11 @@ fn states(server: &Server) -> Vec<String> {
 #[test]
 fn tasks_run_stop_and_survive_restarts() {
     let mut server = Server::start();
-    sql(
-        &server,
-        "CREATE TABLE ticks (n INTEGER); CREATE TABLE beats (n INTEGER); CREATE TABLE once (n INTEGER PRIMARY KEY);
+    ad_hoc::rows(&mut server.connect(), "CREATE TABLE ticks (n INTEGER); CREATE TABLE beats (n INTEGER); CREATE TABLE once (n INTEGER PRIMARY KEY);
          CREATE TASK beat ON SCHEDULE EVERY 2 SECONDS PROCEDURE beats.insert WITH (1);
          CREATE TASK tick ON SCHEDULE DELAY 5 MILLISECONDS PROCEDURE ticks.insert WITH ('7');
          CREATE TASK stops ON SCHEDULE EVERY 5 MILLISECONDS PROCEDURE once.insert WITH (1);
-         CREATE TASK logs ON SCHEDULE EVERY 50 MILLISECONDS PROCEDURE once.insert WITH ('x') ON ERROR LOG",
-    );
+         CREATE TASK logs ON SCHEDULE EVERY 50 MILLISECONDS PROCEDURE once.insert WITH ('x') ON ERROR LOG");
     wait_for_rows(&server, "ticks", 3);
     let expected = ["BEAT true", "TICK true", "STOPS false", "LOGS true"];
     wait::until(|| (states(&server) == expected && server.log().contains("task LOGS failed")).then_some(()))
@@ -46,12 +36,12 @@ fn tasks_run_stop_and_survive_restarts() {
         ("PROCEDURE ticks.insert RUN ON PARTITIONS", "requires a DIRECTED procedure"),
     ] {
         let text = format!("CREATE TASK wrong ON SCHEDULE EVERY 1 DAYS {text}");
-        let error = server.connect().call("@AdHoc", &[text.as_str().into()]).unwrap().status_text;
+        let error = ad_hoc::response(&mut server.connect(), &text).status_text;
         assert!(error.contains(reason), "{error}");
     }
 
     // The two-second task must run even if the server never stays up that long.
-    sql(&server, "ALTER TASK tick DISABLE");
+    ad_hoc::rows(&mut server.connect(), "ALTER TASK tick DISABLE");
     let beats = count(&server, "beats");
     let has_run = wait::until(|| {
         server.kill();
@@ -62,8 +52,8 @@ fn tasks_run_stop_and_survive_restarts() {
     has_run.expect("the schedule persists across restarts");
     let ticks = count(&server, "ticks");
     assert_eq!(states(&server), ["BEAT true", "TICK false", "STOPS false", "LOGS true"]);
-    sql(&server, "DELETE FROM once; INSERT INTO beats VALUES (2)");
-    sql(&server, "ALTER TASK stops ENABLE");
+    ad_hoc::rows(&mut server.connect(), "DELETE FROM once; INSERT INTO beats VALUES (2)");
+    ad_hoc::rows(&mut server.connect(), "ALTER TASK stops ENABLE");
     wait_for_rows(&server, "once", 1);
     assert_eq!(count(&server, "ticks"), ticks);
 }
@@ -74,7 +64,7 @@ fn tasks_resume_on_new_leader() {
     let leader = cluster.leader();
     let ddl = "CREATE TABLE ticks (n INTEGER); CREATE TASK tick ON SCHEDULE CRON * * * * * * PROCEDURE \
          ticks.insert WITH (1)";
-    sql(&cluster.nodes[leader], ddl);
+    ad_hoc::rows(&mut cluster.nodes[leader].connect(), ddl);
     wait_for_rows(&cluster.nodes[leader], "ticks", 1);
     cluster.nodes[leader].kill();
     cluster.wait_for_successor(leader);

@@ -35,6 +35,23 @@ pub(crate) fn post(server: SocketAddr, path: &str, content_type: &str, body: &st
     post_with(server, path, &format!("Content-Type: {content_type}"), body)
 }
 
+/// Posts JSON, given as a value or as text.
+pub(crate) fn post_json(
+    server: SocketAddr,
+    path: &str,
+    body: &(impl ToString + ?Sized),
+) -> io::Result<Reply> {
+    post(server, path, "application/json", &body.to_string())
+}
+
+/// Posts JSON, asserts that the status is 200, and returns the parsed response.
+#[track_caller]
+pub(crate) fn post_ok(server: SocketAddr, path: &str, body: &(impl ToString + ?Sized)) -> Value {
+    let reply = post_json(server, path, body).expect("the server responds");
+    assert_eq!(reply.status, 200, "{path}: {}", reply.body);
+    reply.json()
+}
+
 /// Sends a POST request with custom headers, separated by CRLF.
 pub(crate) fn post_with(server: SocketAddr, path: &str, headers: &str, body: &str) -> io::Result<Reply> {
     let length = body.len();

@@ -7,8 +7,6 @@ use std::{
     ops::Range,
     path::{Path, PathBuf},
 };
-use tollgate_client::Connection;
-use tollgate_schema::value::Value;
 
 /// A stream and a table with every type, and a replicated table.
 const MAKE_SCHEMA: &str = "cat > lake.sql <<'END'
@@ -23,12 +21,6 @@ END
 pub(crate) fn settings(dynamic_sections: String) -> Settings {
     let keys = "schema = [\"lake.sql\"]\n";
     Settings { partitions: 2, keys, shell: MAKE_SCHEMA, dynamic_sections, ..Settings::default() }
-}
-
-pub(crate) fn sql(connection: &mut Connection, text: &str) -> Vec<Vec<Value>> {
-    let response = connection.call("@AdHoc", &[text.into()]).expect("a response");
-    assert!(response.is_success(), "{text}: {}", response.status_text);
-    response.into_first_table().rows
 }
 
 pub(crate) fn export(name: &str, to: &str, extra_keys: &str) -> String {

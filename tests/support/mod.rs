@@ -1,6 +1,7 @@
 //! Fixtures shared by the test targets `all` and `compat`: server processes, clusters, protocol clients and
 //! test data. They require only Rust, a C compiler and a POSIX shell.
 
+pub(crate) mod ad_hoc;
 pub(crate) mod avro;
 pub(crate) mod certificates;
 pub(crate) mod cluster;

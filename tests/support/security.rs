@@ -43,6 +43,11 @@ pub(crate) fn administer(server: &Server, method: &str, path: &str, body: &Json)
     reply.json()
 }
 
+/// Posts to a path under `/api/v1/` as the administrator, and asserts that the request succeeds.
+pub(crate) fn post_as_admin(server: &Server, path: &str, body: Json) -> Json {
+    administer(server, "POST", &format!("/api/v1/{path}"), &body)
+}
+
 pub(crate) fn add_user(server: &Server, name: &str, roles: &[&str]) {
     administer(
         server,

@@ -1,8 +1,13 @@
 //! Runs the server binary as a child process with its own directory and ports. Tests can stop, kill, pause
 //! and restart it. The end of its log is printed when a test fails.
 
-use super::{http::Reply, programs, wait};
+use super::{
+    ad_hoc,
+    http::{Reply, post_json, post_ok},
+    programs, wait,
+};
 use parking_lot::Mutex;
+use serde_json::{Value as Json, json};
 use socket2::{Domain, Socket, Type};
 use std::{
     fs, io,
@@ -14,6 +19,7 @@ use std::{
 };
 use tempfile::TempDir;
 use tollgate_client::{ClientError, Connection, Credentials, http};
+use tollgate_schema::value::Value;
 
 /// The default log configuration in tests. Preallocating a full-size segment would dominate startup time.
 const SMALL_LOG: &str = "[log]\nsegment_bytes = '4MiB'\n";
@@ -181,6 +187,29 @@ postgres = \"{postgres}\"
     /// Opens an authenticated connection to the Volt port.
     pub(crate) fn connect(&self) -> Connection {
         Connection::open_as(&self.volt.into(), &self.credentials).unwrap_or_else(|e| panic!("{e}"))
+    }
+
+    /// Runs SQL on a new connection to the Volt port. See [`ad_hoc::value`].
+    pub(crate) fn volt_sql(&self, text: &str) -> Option<Value> {
+        ad_hoc::value(&mut self.connect(), text)
+    }
+
+    /// Runs SQL over HTTP without credentials, and returns the response regardless of its status.
+    #[track_caller]
+    pub(crate) fn http_sql(&self, text: &str) -> Reply {
+        self.post("/api/v1/sql", &json!({ "sql": text }))
+    }
+
+    /// Posts JSON without credentials, and returns the response regardless of its status.
+    #[track_caller]
+    pub(crate) fn post(&self, path: &str, body: &(impl ToString + ?Sized)) -> Reply {
+        post_json(self.http, path, body).expect("the server responds")
+    }
+
+    /// Posts JSON without credentials, asserts that the status is 200, and returns the parsed response.
+    #[track_caller]
+    pub(crate) fn post_ok(&self, path: &str, body: &(impl ToString + ?Sized)) -> Json {
+        post_ok(self.http, path, body)
     }
 
     /// Sends an HTTP request with the CLI's client, which supports TLS.

@@ -1,10 +1,10 @@
 //! Cases over HTTP: permissions, masking, failover, repartitioning and expiry.
 
 use crate::support::{
-    Server, Settings,
+    Server, Settings, ad_hoc,
     cluster::Cluster,
-    lake, programs,
-    security::{add_user_with, administer, audit_log, secured, user},
+    programs,
+    security::{add_user_with, administer, audit_log, post_as_admin, secured, user},
     wait,
 };
 use serde_json::{Value as Json, json};
@@ -37,13 +37,9 @@ fn get(server: &Server, path: &str) -> Json {
     administer(server, "GET", &format!("/api/v1/{path}"), &json!({}))
 }
 
-fn post(server: &Server, path: &str, body: Json) -> Json {
-    administer(server, "POST", &format!("/api/v1/{path}"), &body)
-}
-
 /// Opens four cases and returns their IDs, largest first.
 fn open_cases(server: &Server) -> Vec<String> {
-    post(server, "packs/shop", json!({ "files": { "schema.sql": SCHEMA, "orders.toml": POLICY } }));
+    post_as_admin(server, "packs/shop", json!({ "files": { "schema.sql": SCHEMA, "orders.toml": POLICY } }));
     let orders = [
         ("c@x", -2.5, "USD"),
         ("a@x", 0.1, "USD"),
@@ -52,7 +48,7 @@ fn open_cases(server: &Server) -> Vec<String> {
         ("a@x", 0.2, "USD"),
     ];
     for (id, (email, amount, currency)) in orders.into_iter().enumerate() {
-        post(
+        post_as_admin(
             server,
             "orders",
             json!({ "id": id.to_string(), "email": email, "amount": amount, "currency": currency }),
@@ -80,7 +76,7 @@ fn cases_are_authorized_masked_and_audited() {
         server.request(&user(name), method, &format!("/api/v1/{path}"), &body.to_string()).unwrap()
     };
     let thread = format!("comments?case={id}");
-    post(&server, &thread, json!({ "text": "wrote to a@x" }));
+    post_as_admin(&server, &thread, json!({ "text": "wrote to a@x" }));
     for (method, path, body) in [
         ("GET", "cases", json!({})),
         ("GET", &format!("cases/{id}"), json!({})),
@@ -104,7 +100,11 @@ fn cases_are_authorized_masked_and_audited() {
     }
     let verdict = json!({ "verdict": "fraud", "author": "clerk", "cases": [{ "id": id, "revision": 1 }] });
     assert_eq!(send("viewer", "POST", "cases/verdicts", verdict.clone()).status, 403);
-    assert_eq!(post(&server, "cases/verdicts", verdict.clone())["failed"], 1, "the author cannot be forged");
+    assert_eq!(
+        post_as_admin(&server, "cases/verdicts", verdict.clone())["failed"],
+        1,
+        "the author cannot be forged"
+    );
     assert_eq!(send("clerk", "POST", "cases/verdicts", verdict).json()["failed"], 0);
     let entry = format!("verdict fraud on case {id}");
     assert!(audit_log(&server).iter().any(|line| line.contains("|clerk|") && line.contains(&entry)));
@@ -117,12 +117,17 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
     let node = &cluster.nodes[follower];
     let ids = open_cases(node);
     let threads = [format!("comments?case={}", ids[1]), "comments?type=buyer&key=a@x".into()];
-    threads.iter().for_each(|path| _ = post(node, path, json!({ "text": "called", "author": "ann" })));
-    assert_eq!(post(node, "cases/next", json!({ "author": "bob" }))["case"]["id"], ids[0]);
+    threads
+        .iter()
+        .for_each(|path| _ = post_as_admin(node, path, json!({ "text": "called", "author": "ann" })));
+    assert_eq!(post_as_admin(node, "cases/next", json!({ "author": "bob" }))["case"]["id"], ids[0]);
     let cases = [&*ids[0], &ids[1], &ids[2], "gone"].map(|id| json!({ "id": id, "revision": 1 }));
     let close = |node: &Server| {
-        let reply =
-            post(node, "cases/verdicts", json!({ "verdict": "fraud", "author": "ann", "cases": cases }));
+        let reply = post_as_admin(
+            node,
+            "cases/verdicts",
+            json!({ "verdict": "fraud", "author": "ann", "cases": cases }),
+        );
         assert_eq!(reply["failed"], 2);
         Json::from_iter(
             reply["results"].as_array().unwrap().iter().map(|it| json!([it["closed"], it["pending"]])),
@@ -146,10 +151,10 @@ fn cases_survive_failover_and_repartitioning_and_expire_with_their_reviews() {
     programs::run(restore.arg(node.data_directory().with_file_name("copy")));
     restored.restart();
     assert_eq!(state(&restored), before);
-    post(&restored, "orders", json!({ "id": "5", "email": "a@x", "amount": 1, "currency": "USD" }));
+    post_as_admin(&restored, "orders", json!({ "id": "5", "email": "a@x", "amount": 1, "currency": "USD" }));
     assert_eq!(get(&restored, &detail)["case"]["amount"], 1.2);
 
-    lake::sql(&mut node.connect(), "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at");
+    ad_hoc::rows(&mut node.connect(), "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at");
     wait::until(|| {
         let queue = &get(node, "cases")["queues"][0];
         (queue["open"] == 0 && queue["closed"] == 0).then_some(())

@@ -41,12 +41,8 @@ fn get(server: &Server, path: &str) -> Json {
     administer(server, "GET", &format!("/api/v1/{path}"), &json!({}))
 }
 
-fn post(server: &Server, path: &str, body: Json) -> Json {
-    administer(server, "POST", &format!("/api/v1/{path}"), &body)
-}
-
 fn deploy(server: &Server, pack: &str, schema: &str, policy: &str) {
-    post(
+    post_as_admin(
         server,
         &format!("packs/{pack}"),
         json!({ "files": { "schema.sql": schema, "policy.toml": policy } }),
@@ -66,7 +62,7 @@ fn order(server: &Server, id: &str, buyer: i64, phone: &str, cents: i64) -> Json
         "id": id, "buyer": buyer, "phone": phone, "cents": cents, "coin": coin, "store": "mall",
         "at": "2026-03-02 10:00:00",
     });
-    post(server, "orders", order)["action"].take()
+    post_as_admin(server, "orders", order)["action"].take()
 }
 
 fn pluck(list: &Json, field: &str) -> Vec<Json> {
@@ -84,7 +80,7 @@ fn totals_keep_types_and_currencies_apart() {
     order(&server, "b", 8, "7", 2000);
     order(&server, "c", 8, "7", 30);
     order(&server, "d", 9, "7", 5);
-    post(&server, "packs/shop/policies/orders/labels", json!({ "labels": [["c", "fraud"]] }));
+    post_as_admin(&server, "packs/shop/policies/orders/labels", json!({ "labels": [["c", "fraud"]] }));
     let found = &get(&server, "entities?key=7")["entities"];
     assert_eq!(pluck(found, "type"), ["account", "device"]);
     let totals = &found[1]["totals"];
@@ -117,7 +113,7 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
     for number in 10..22 {
         order(&server, &format!("o{number}"), number % 5, "p", number * 60);
         let (id, at) = (format!("r{number}"), format!("2026-03-02 {:02}:00:00", number - 5));
-        post(
+        post_as_admin(
             &server,
             "refunds",
             json!({ "id": id, "buyer": number, "phone": "p", "store": "mall", "at": at }),
@@ -149,7 +145,7 @@ fn links_are_followed_through_devices_but_not_through_hubs() {
         order(&server, &format!("{buyer}{phone}"), buyer, phone, 1);
     }
     (100..200).for_each(|buyer| drop(order(&server, &buyer.to_string(), buyer, "", 1)));
-    post(&server, "entities/block", one("account", "2"));
+    post_as_admin(&server, "entities/block", one("account", "2"));
     let graph = get(&server, "entities/links?type=account&key=1");
     let nodes = ["key", "hub", "status"].map(|name| pluck(&graph["nodes"], name));
     let expected =
@@ -172,10 +168,14 @@ fn links_are_followed_through_devices_but_not_through_hubs() {
 fn large_histories_are_reported_as_partial() {
     let server = shop(&Settings { partitions: 1, ..Settings::default() });
     let insert = "INSERT INTO orders (buyer, at, id, phone, store, action)";
-    post(&server, "sql", json!({ "sql": format!("{insert} VALUES (1, NOW, 'x', 'old', 'mall', 'ACCEPT')") }));
+    post_as_admin(
+        &server,
+        "sql",
+        json!({ "sql": format!("{insert} VALUES (1, NOW, 'x', 'old', 'mall', 'ACCEPT')") }),
+    );
     for power in 0..14 {
         let sql = format!("{insert} SELECT buyer + {}, at, id, phone, store, action FROM orders", 1 << power);
-        post(&server, "sql", json!({ "sql": sql }));
+        post_as_admin(&server, "sql", json!({ "sql": sql }));
     }
     order(&server, "recent", 99_999, "new", 1);
     let totals = &get(&server, "entities?type=merchant&key=mall")["entities"][0]["totals"];
@@ -191,7 +191,7 @@ fn large_histories_are_reported_as_partial() {
     let warns = || paths.map(|path| get(&server, &format!("{path}unseen")).to_string().contains(remedy));
     assert_eq!(warns(), [true; 4]);
     let pack = json!({ "files": { "schema.sql": SCHEMA, "policy.toml": POLICY } });
-    assert!(post(&server, "packs/shop/check", pack)["findings"].to_string().contains(remedy));
+    assert!(post_as_admin(&server, "packs/shop/check", pack)["findings"].to_string().contains(remedy));
     deploy(&server, "shop", &format!("{SCHEMA}{remedy}"), POLICY);
     assert_eq!(warns(), [false; 4]);
 }
@@ -208,7 +208,7 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
         json!(["list", "default", "overridden_by"].map(|name| pluck(lists, name))),
         json!([["banned", "blocked", "trusted"], [false, true, true], [[], ["trusted"], ["banned"]]])
     );
-    post(server, "entities/allow", one("account", "7"));
+    post_as_admin(server, "entities/allow", one("account", "7"));
     assert_eq!(order(server, "a", 7, "p", 2000), "ACCEPT");
 
     // A conditional list does not block, and a request fails as a whole.
@@ -219,8 +219,11 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
     assert_eq!(order(server, "b", 7, "p", 1), "ACCEPT");
 
     let entities = json!([{ "type": "account", "key": "007" }, { "type": "device", "key": "q" }]);
-    let result =
-        post(server, "entities/block", json!({ "entities": entities, "reason": "ring", "expires_in": "7d" }));
+    let result = post_as_admin(
+        server,
+        "entities/block",
+        json!({ "entities": entities, "reason": "ring", "expires_in": "7d" }),
+    );
     assert_eq!(result, json!({ "added": 2, "removed": 1, "policies": ["shop.orders"], "warnings": [] }));
     cluster.fail_over();
     cluster.leader();
@@ -229,10 +232,10 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
     let entry = &get(server, "entities?type=account&key=7")["entities"][0]["lists"][0];
     assert!(entry["reason"] == "ring" && entry["until"].as_str() > entry["at"].as_str(), "{entry}");
 
-    post(server, "lists/banned", json!({ "put": [{ "entry": 7 }] }));
-    let warnings = post(server, "entities/allow", one("account", "7"))["warnings"].to_string();
+    post_as_admin(server, "lists/banned", json!({ "put": [{ "entry": 7 }] }));
+    let warnings = post_as_admin(server, "entities/allow", one("account", "7"))["warnings"].to_string();
     assert!(warnings.contains("still blocked. It matches 7 on banned"), "{warnings}");
-    assert_eq!(post(server, "entities/reset", one("account", "7"))["removed"], 2);
+    assert_eq!(post_as_admin(server, "entities/reset", one("account", "7"))["removed"], 2);
     assert_eq!([order(server, "e", 7, "p", 1), order(server, "f", 7, "p", 2000)], ["ACCEPT", "REJECT"]);
 }
 
@@ -259,16 +262,18 @@ fn uuids_tokens_and_addresses_are_blocked_by_points() {
         level = [{ from = 80, level = "H", action = "REJECT" }, { from = 0, level = "L", action = "ACCEPT" }]
     "#;
     deploy(&server, "visits", schema, policy);
-    let visit =
-        || post(&server, "visits", json!({ "who": UUID, "pan": PAN, "ip": "10.0.0.1" }))["action"].take();
-    let token = post(&server, "tokens", json!({ "numbers": [PAN] }))["tokens"][0].take();
+    let visit = || {
+        post_as_admin(&server, "visits", json!({ "who": UUID, "pan": PAN, "ip": "10.0.0.1" }))["action"]
+            .take()
+    };
+    let token = post_as_admin(&server, "tokens", json!({ "numbers": [PAN] }))["tokens"][0].take();
     for (entity_type, key) in [("guest", UUID), ("card", token.as_str().unwrap()), ("address", "10.0.0.1")] {
         assert_eq!(visit(), "ACCEPT");
-        post(&server, "entities/block", one(entity_type, key));
+        post_as_admin(&server, "entities/block", one(entity_type, key));
         assert_eq!(visit(), "REJECT", "{entity_type}");
         let nodes = &get(&server, &format!("entities/links?type={entity_type}&key={key}"))["nodes"];
         assert_eq!(json!(pluck(nodes, "status")), json!(["blocked", null, null]), "{entity_type}");
-        post(&server, "entities/reset", one(entity_type, key));
+        post_as_admin(&server, "entities/reset", one(entity_type, key));
     }
     let reply =
         server.request(&server.credentials, "GET", &format!("/api/v1/entities?key={PAN}"), "").unwrap();
@@ -281,7 +286,7 @@ fn personal_keys_and_amounts_are_hidden() {
     let schema = SCHEMA.replace("(40)", "(40) PERSONAL").replace("cents BIGINT", "cents BIGINT PERSONAL");
     deploy(&server, "shop", &schema, POLICY);
     order(&server, "a", 7, "secret", 987_654_321);
-    post(&server, "entities/block", one("account", "7"));
+    post_as_admin(&server, "entities/block", one("account", "7"));
     add_user_with(&server, "clerk", &["REVIEW"]);
     add_user_with(&server, "reader", &["DECISIONS"]);
     let read = |name: &str, path: &str| {

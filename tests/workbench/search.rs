@@ -5,7 +5,7 @@ use crate::support::{
     cluster::Cluster,
     line::{self, MORNING_MS},
     programs,
-    security::{add_user_with, administer, audit_log, secured, user},
+    security::{add_user_with, administer, audit_log, post_as_admin, secured, user},
     wait,
 };
 use serde_json::{Value as Json, json};
@@ -38,17 +38,13 @@ fn get(server: &Server, path: &str) -> Json {
     administer(server, "GET", &format!("/api/v1/decisions{path}"), &json!({}))
 }
 
-fn post(server: &Server, path: &str, body: Json) -> Json {
-    administer(server, "POST", &format!("/api/v1/{path}"), &body)
-}
-
 fn label(server: &Server, id: &str, label: &str) {
-    post(server, "procedures/Order.label", json!({ "parameters": [id, label] }));
+    post_as_admin(server, "procedures/Order.label", json!({ "parameters": [id, label] }));
 }
 
 fn order(server: &Server, id: &str, amount: f64, currency: &str, shop: Option<&str>) {
     let email = format!("{id}@secret.example");
-    post(
+    post_as_admin(
         server,
         "orders",
         json!({ "id": id, "email": email, "amount": amount, "currency": currency, "shop": shop }),
@@ -57,10 +53,10 @@ fn order(server: &Server, id: &str, amount: f64, currency: &str, shop: Option<&s
 
 fn fill(server: &Server) {
     let files = |policy: &str| json!({ "files": { "schema.sql": SCHEMA, "orders.toml": policy } });
-    post(server, "packs/shop", files(POLICY));
+    post_as_admin(server, "packs/shop", files(POLICY));
     order(server, "a", 0.1, "USD", Some("=1+1,\"x\""));
     order(server, "b", 7.5, "EUR", None);
-    post(server, "packs/shop/shadow", files(&POLICY.replace("> 5", "> 9")));
+    post_as_admin(server, "packs/shop/shadow", files(&POLICY.replace("> 5", "> 9")));
     order(server, "c", 0.2, "USD", Some("s"));
     order(server, "d", 8.25, "EUR", Some("s"));
     label(server, "b", "fraud");
@@ -197,7 +193,11 @@ fn taps_with_equal_times_are_paged_and_exported() {
         let time = tollgate_schema::timestamp::Display(time_us(number));
         format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
     }));
-    post(&server, "sql", json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }));
+    post_as_admin(
+        &server,
+        "sql",
+        json!({ "sql": format!("INSERT INTO card_events VALUES {}", rows.join(", ")) }),
+    );
     let range = format!("from={}&to={}", iso(time_us(100)), iso(time_us(700)));
     let ids = search(&server, &format!("{range}&limit=37"), "id");
     assert_eq!([ids.len(), BTreeSet::from_iter(&ids).len()], [600; 2]);
@@ -230,7 +230,11 @@ fn totals_survive_failover_repartitioning_and_the_expiry_of_decisions() {
     restored.restart();
     assert_eq!(state(&restored), before);
 
-    post(&restored, "sql", json!({ "sql": "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at" }));
+    post_as_admin(
+        &restored,
+        "sql",
+        json!({ "sql": "ALTER TABLE orders ALTER USING TTL 1 SECONDS ON COLUMN at" }),
+    );
     wait::until(|| search(&restored, "limit=9", "id").is_empty().then_some(()))
         .expect("the decisions to expire");
     assert_eq!(state(&restored), (before.0, Vec::new()));

@@ -1,10 +1,10 @@
 //! SQL over decisions, reviews, labels, cases and totals.
 
-use super::webhooks::{SCHEMA, deploy, order, post, review};
+use super::webhooks::{SCHEMA, deploy, order, review};
 use crate::support::{
-    Server, documents, lake,
+    Server, ad_hoc, documents,
     postgres_client::PostgresClient,
-    security::{add_user_with, audit_log, secured, user},
+    security::{add_user_with, audit_log, post_as_admin, secured, user},
     wait,
 };
 use serde_json::json;
@@ -15,7 +15,11 @@ fn populate(server: &Server, schema: &str) {
     for (id, cents) in [("b", 250), ("c", 7), ("d", 8)] {
         order(server, id, cents);
     }
-    post(server, "packs/shop/policies/orders/labels", json!({ "labels": [["c", "genuine"]], "delay": "1d" }));
+    post_as_admin(
+        server,
+        "packs/shop/policies/orders/labels",
+        json!({ "labels": [["c", "genuine"]], "delay": "1d" }),
+    );
 }
 
 /// Returns the rows of a query as JSON without quotes, or its error message.
@@ -81,7 +85,7 @@ fn views_return_the_same_rows_from_memory_and_disk_for_any_event_table() {
             for (sql, expected) in QUERIES {
                 assert_eq!(query(&server, "admin", sql), *expected, "{sql}");
             }
-            post(&server, "admin/snapshot", json!({}));
+            post_as_admin(&server, "admin/snapshot", json!({}));
         }
     }
 }
@@ -125,11 +129,11 @@ fn views_are_read_only_authorized_and_masked_on_every_port() {
     let reference = documents::read(page);
     for view in tollgate_casework::system_views::definitions() {
         let sql = format!("SELECT * FROM tollgate.{}", view.name);
-        assert_eq!(lake::sql(&mut volt, &sql)[0].len(), view.columns.len());
+        assert_eq!(ad_hoc::rows(&mut volt, &sql)[0].len(), view.columns.len());
         let rows = postgres.query(&sql);
         assert!(listed.contains(view.name) && rows.contains("shop") && !rows.contains('@'), "{rows}");
         view.columns.iter().for_each(|(name, _)| assert!(reference.contains(&format!("`{name}`")), "{name}"));
     }
-    documents::blocks(page, "sql").iter().for_each(|sql| drop(lake::sql(&mut volt, sql)));
+    documents::blocks(page, "sql").iter().for_each(|sql| drop(ad_hoc::rows(&mut volt, sql)));
     wait::until(|| audit_log(&server).concat().find("TOLLGATE_CASES")).expect("the read is audited");
 }

@@ -4,7 +4,7 @@ use crate::support::{
     Server, Settings, avro,
     cluster::Cluster,
     http, lake, programs,
-    security::{add_user, administer, audit_log, printed, secured, user},
+    security::{add_user, administer, audit_log, post_as_admin, printed, secured, user},
     stream, wait,
 };
 use parking_lot::Mutex;
@@ -37,27 +37,23 @@ const POLICY: &str = r#"
     ]
 "#;
 
-pub(super) fn post(server: &Server, path: &str, body: Json) -> Json {
-    administer(server, "POST", &format!("/api/v1/{path}"), &body)
-}
-
 fn get(server: &Server, path: &str) -> Json {
     administer(server, "GET", &format!("/api/v1/{path}"), &json!({}))
 }
 
 pub(super) fn deploy(server: &Server, schema: &str) {
-    post(server, "packs/shop", json!({ "files": { "schema.sql": schema, "orders.toml": POLICY } }));
+    post_as_admin(server, "packs/shop", json!({ "files": { "schema.sql": schema, "orders.toml": POLICY } }));
 }
 
 pub(super) fn order(server: &Server, id: &str, cents: i64) {
-    post(server, "orders", json!({ "id": id, "email": format!("{id}@example"), "cents": cents }));
+    post_as_admin(server, "orders", json!({ "id": id, "email": format!("{id}@example"), "cents": cents }));
 }
 
 /// Submits an order that is held, and closes its review.
 pub(super) fn review(server: &Server, id: &str, verdict: &str) {
     order(server, id, 100);
     let body = json!({ "id": id, "state": "closed", "verdict": verdict, "reviewer": "admin" });
-    post(server, "packs/shop/policies/orders/reviews", body);
+    post_as_admin(server, "packs/shop/policies/orders/reviews", body);
 }
 
 #[track_caller]
@@ -145,7 +141,11 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
             .starts_with("whsec_")
     );
     for status in [0, 200, 307, 410] {
-        post(&server, "webhooks", json!({ "name": status.to_string(), "url": endpoint.url(status) }));
+        post_as_admin(
+            &server,
+            "webhooks",
+            json!({ "name": status.to_string(), "url": endpoint.url(status) }),
+        );
     }
     review(&server, "held", "fraud");
     order(&server, "cent", 1);
@@ -207,7 +207,7 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
     let query = send("admin", "POST", "sql", &json!({ "sql": "SELECT * FROM tollgate_webhooks" }));
     assert!(query.body.contains("does not exist"), "{}", query.body);
     review(&server, "jane", "fraud");
-    post(&server, "orders", json!({ "id": "jane2", "email": "jane@example", "cents": 1 }));
+    post_as_admin(&server, "orders", json!({ "id": "jane2", "email": "jane@example", "cents": 1 }));
     review(&server, "other", "fraud");
     wait_for(&server, "app", json!({ "retrying": 3 }));
     let logs = audit_log(&server).concat() + &server.log();
@@ -235,13 +235,13 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
     deploy(node, SCHEMA);
-    post(node, "webhooks", json!({ "name": "app", "url": endpoint.url(500) }));
+    post_as_admin(node, "webhooks", json!({ "name": "app", "url": endpoint.url(500) }));
     review(node, "rejected", "fraud");
     wait_for(node, "app", json!({ "retrying": 1 }));
-    post(node, "webhooks/app", json!({ "url": endpoint.url(0) }));
+    post_as_admin(node, "webhooks/app", json!({ "url": endpoint.url(0) }));
     (0..12).for_each(|id| review(node, &id.to_string(), "genuine"));
     wait::until(|| endpoint.received(0).pop_first()).expect("a request in flight");
-    post(node, "webhooks/app", json!({ "enabled": false }));
+    post_as_admin(node, "webhooks/app", json!({ "enabled": false }));
     cluster.fail_over();
 
     let node = &cluster.nodes[follower];
@@ -251,8 +251,8 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     programs::run(restore.arg(node.data_directory().with_file_name("copy")));
     restored.restart();
     for (server, status) in [(node, 200), (&restored, 202)] {
-        post(server, "webhooks/app", json!({ "url": endpoint.url(status), "enabled": true }));
-        post(server, "webhooks/app/retry", json!({}));
+        post_as_admin(server, "webhooks/app", json!({ "url": endpoint.url(status), "enabled": true }));
+        post_as_admin(server, "webhooks/app/retry", json!({}));
         wait_for(server, "app", json!({ "status": "active", "pending": 0, "dropped": 0 }));
         let received = endpoint.received(status);
         let events = BTreeSet::from_iter(received.values().map(|it| it["data"]["event_id"].as_str()));

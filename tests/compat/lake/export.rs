@@ -4,7 +4,7 @@
 use super::*;
 use crate::{
     compat::tools::Service,
-    support::{Server, cluster::Cluster, http, wait},
+    support::{Server, ad_hoc, cluster::Cluster, http, wait},
 };
 use std::fs;
 use tollgate_sys::clock;
@@ -80,7 +80,7 @@ fn directory_export_of_streams_and_tables_survives_failover() {
     let mut cluster = Cluster::start(&settings(export("local", lake.to_str().unwrap(), tables)));
     let (leader, start_us) = (cluster.leader(), clock::wall_us());
     let other = (leader + 1) % 3;
-    sql(&mut cluster.nodes[other].connect(), &format!("INSERT INTO kinds VALUES (5); {TWO_THINGS}"));
+    ad_hoc::rows(&mut cluster.nodes[other].connect(), &format!("INSERT INTO kinds VALUES (5); {TWO_THINGS}"));
     let things = next_table_export(&cluster.nodes[other], lake, "THINGS");
     add_events(&cluster.nodes[other], 0..60);
     cluster.nodes[leader].kill();
@@ -89,7 +89,7 @@ fn directory_export_of_streams_and_tables_survives_failover() {
     add_events(server, 60..100);
     wait_for_events(server, "local", 100);
 
-    sql(&mut server.connect(), "ALTER TABLE kinds ADD COLUMN name VARCHAR(8) DEFAULT 'new'");
+    ad_hoc::rows(&mut server.connect(), "ALTER TABLE kinds ADD COLUMN name VARCHAR(8) DEFAULT 'new'");
     let kinds = next_table_export(server, lake, "KINDS");
     for node in [other, (other + 1) % 3].map(|number| &cluster.nodes[number]) {
         let response = node.request(
@@ -100,7 +100,7 @@ fn directory_export_of_streams_and_tables_survives_failover() {
         );
         assert_eq!(response.unwrap().body, "id,name\r\n5,new\r\n", "same result on leader and follower");
     }
-    let error = server.connect().call("@AdHoc", &["DROP TABLE kinds".into()]).unwrap().status_text;
+    let error = ad_hoc::response(&mut server.connect(), "DROP TABLE kinds").status_text;
     assert!(error.contains("export local: tables"), "{error}");
     let [events, things, kinds] = read(pyarrow, [lake.join("events").display().to_string(), things, kinds]);
     check_events(&events, 100);

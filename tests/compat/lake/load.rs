@@ -1,7 +1,7 @@
 //! Tests `tollgate load` with Parquet files written by pyarrow.
 
 use super::*;
-use crate::support::Server;
+use crate::support::{Server, ad_hoc};
 use tollgate_schema::value::{Decimal, timestamp::parse_timestamp};
 
 #[test]
@@ -26,13 +26,14 @@ fn loads_third_party_parquet_files() {
             printed.contains("2 rows loaded") && printed.contains("ID: 4294967295 is out of"),
             "{printed}"
         );
-        let rows = sql(&mut connection, "SELECT id, words, tiny, exact, moment FROM things ORDER BY id");
+        let rows =
+            ad_hoc::rows(&mut connection, "SELECT id, words, tiny, exact, moment FROM things ORDER BY id");
         assert_eq!(rows, [first.clone(), second.clone()], "{name}");
-        sql(&mut connection, "DELETE FROM things");
+        ad_hoc::rows(&mut connection, "DELETE FROM things");
     }
     load("special.parquet", 0);
     let distant = Value::Timestamp(parse_timestamp("9999-12-31 00:00:00").unwrap());
-    let rows = sql(&mut connection, "SELECT words, moment FROM things");
+    let rows = ad_hoc::rows(&mut connection, "SELECT words, moment FROM things");
     assert_eq!(rows, [["00010203-0405-0607-0809-0a0b0c0d0e0f".into(), distant]]);
     assert!(load("nested.parquet", 1).contains("column id: nested columns are not supported"));
     assert!(load("corrupt.parquet", 1).contains("checksum"));

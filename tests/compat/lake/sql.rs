@@ -1,13 +1,13 @@
 //! SQL results over HTTP in the Arrow and Parquet formats.
 
 use super::*;
-use crate::support::Server;
+use crate::support::{Server, ad_hoc};
 use serde_json::json;
 
 #[test]
 fn pyarrow_reads_query_results() {
     let server = Server::with(&settings(String::new()));
-    sql(&mut server.connect(), TWO_THINGS);
+    ad_hoc::rows(&mut server.connect(), TWO_THINGS);
     let pyarrow = pyarrow();
     let directory = tempfile::tempdir().unwrap();
     let download = |name: &str, text: &str| {

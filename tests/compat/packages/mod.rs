@@ -8,7 +8,7 @@ mod monitoring;
 
 use crate::{
     compat::tools,
-    support::{Server, Settings, http, line, programs},
+    support::{Server, Settings, ad_hoc, line, programs},
 };
 use std::{
     fs,
@@ -83,7 +83,7 @@ fn server_in(root: &Path, user: &str, command: &[&str]) -> Server {
 
 /// Checks that a new installation has no metro example, then restarts the server with it.
 fn enable_metro(server: &mut Server, config: &Path) {
-    assert!(!server.connect().call("@AdHoc", &["SELECT * FROM cards".into()]).unwrap().is_success());
+    assert!(!ad_hoc::response(&mut server.connect(), "SELECT * FROM cards").is_success());
     assert!(server.stop().success());
     write(config, read(config).replace("compiled_schemas = \"auto\"", "compiled_schemas = true"));
     server.restart();
@@ -98,7 +98,7 @@ fn load(server: &Server) {
 /// Taps card 1 at an entry gate on `day` and returns the response body.
 fn tap(server: &Server, day: i64) -> String {
     let body = format!(r#"{{"parameters": [1, {}, 4, 1, 0]}}"#, line::MORNING_MS + day * 86_400_000);
-    http::post(server.http, "/api/v1/procedures/ValidateEntry", "application/json", &body).unwrap().body
+    server.post("/api/v1/procedures/ValidateEntry", &body).body
 }
 
 #[test]

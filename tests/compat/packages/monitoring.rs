@@ -100,7 +100,7 @@ fn dashboard_and_alert_expressions_return_data() {
     load(node);
     KafkaClient::connect(node).commit("readers", "FRAUD", &[(0, 0)]);
     let webhook = r#"{"name": "app", "url": "http://localhost/"}"#;
-    assert_eq!(http::post(node.http, "/api/v1/webhooks", "application/json", webhook).unwrap().status, 200);
+    assert_eq!(node.post("/api/v1/webhooks", webhook).status, 200);
 
     let mut pending = [dashboard_expressions(), alert_expressions(&prometheus)].concat();
     assert!(pending.len() > 35, "{pending:#?}");
