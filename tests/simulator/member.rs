@@ -36,7 +36,7 @@ use tollgate_node::{
         snapshot_files::{SnapshotDirectory, SnapshotFiles},
     },
 };
-use tollgate_registry::Registry;
+use tollgate_registry::{Registry, SharedRegistry};
 use tollgate_schema::{
     codec::{frame, response::Response},
     ring::Ring,
@@ -126,6 +126,8 @@ impl SnapshotQueue {
 /// The in-memory state of a running member.
 pub(super) struct Running {
     pub(super) engine: Engine,
+    /// The procedures that the engine currently runs.
+    procedures: Arc<SharedRegistry>,
     /// Jobs that hold their partitions until the next tick, while other work and log events go on.
     slow_jobs: Vec<Job>,
     pub(super) consensus: Consensus,
@@ -146,6 +148,13 @@ pub(super) struct Running {
 }
 
 impl Running {
+    /// Binds the procedures to the stored rules, which recovery, replication or a rollback may have changed.
+    pub(super) fn sync_registry(&mut self) {
+        if let Some(partition) = self.engine.partition_mut(0) {
+            partition.sync_registry(&self.procedures);
+        }
+    }
+
     /// Finishes the slow jobs, newest first, and runs the work that waited for them.
     pub(super) fn finish_jobs(&mut self, now_us: i64) {
         while let Some(mut job) = self.slow_jobs.pop() {
@@ -228,8 +237,10 @@ impl Member {
             partition.digest_publisher = Some(to_compare.publish());
             partition.attach_high_watermarks(high_watermarks.clone());
         }
+        let procedures = Arc::new(SharedRegistry::from(self.registry.clone()));
         self.up = Some(Running {
-            engine: Engine::new(Arc::new(self.registry.clone().into()), self.ring.clone(), state.partitions),
+            engine: Engine::new(procedures.clone(), self.ring.clone(), state.partitions),
+            procedures,
             slow_jobs: Vec::new(),
             consensus,
             actions: Actions::default(),

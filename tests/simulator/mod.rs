@@ -12,11 +12,12 @@ mod member;
 mod oracle;
 #[cfg(debug_assertions)]
 mod planted_bugs;
+mod policy;
 mod snapshot_corruption;
 mod workload;
 mod world;
 
-use world::{Report, World};
+use world::{Report, Workload, World};
 
 const THREE_NODES_SEEDS: u64 = 120;
 
@@ -33,7 +34,11 @@ fn seeds(default_count: u64) -> std::ops::Range<u64> {
 }
 
 fn run(members: usize, seed: u64) -> Report {
-    let report = std::panic::catch_unwind(|| World::new(members, seed).run());
+    run_workload(Workload::Counters, members, seed)
+}
+
+fn run_workload(workload: Workload, members: usize, seed: u64) -> Report {
+    let report = std::panic::catch_unwind(|| World::with_workload(workload, members, seed).run());
     let report = report.unwrap_or_else(|_| panic!("seed {seed} fails with {members} members"));
     assert!(report.acknowledged > 0, "seed {seed}: nothing was acknowledged: {report:?}");
     report
@@ -93,6 +98,14 @@ fn three_nodes_are_linearizable_and_converge() {
 #[test]
 fn five_nodes_are_linearizable_and_converge() {
     run_cluster(5, 20);
+}
+
+#[test]
+fn decisions_see_acknowledged_events_labels_and_deployments() {
+    let reports = Vec::from_iter(seeds(4).map(|seed| run_workload(Workload::Policy, 3, seed)));
+
+    let is_complete = |report: &Report| report.labels > 0 && report.deployments > 0 && report.crashes > 0;
+    assert!(reports.len() == 1 || reports.iter().any(is_complete), "insufficient coverage: {reports:?}");
 }
 
 #[test]

@@ -140,7 +140,9 @@ fn check_one(
             );
         }
         (Operation::Read { .. }, _) => assert_eq!(found, None, "a read wrote to the journal"),
-        (Operation::Everywhere, outcome) => {
+        // `policy::check` covers these.
+        (Operation::Decide { .. } | Operation::Label { .. }, _) => {}
+        (Operation::Everywhere | Operation::Deploy, outcome) => {
             let copies = final_state.everywhere.get(&number).copied().unwrap_or(0);
             assert!(
                 copies == 0 || copies == final_state.partitions,

@@ -44,13 +44,18 @@ const LATEST_VALUES: usize = 5;
 pub(super) const SECOND: i64 = 1_000_000_000;
 
 pub(super) fn registry() -> Registry {
-    let procedures = vec![
+    registry_with([])
+}
+
+/// Returns the registry of the counters, with further procedures that can use their tables.
+pub(super) fn registry_with(further: impl IntoIterator<Item = Procedure>) -> Registry {
+    let procedures = [
         Procedure::single("Append", ["id", "operation"], append),
         Procedure::single("Read", ["id"], read).read_only(),
         Procedure::multi("Pair", ["id", "other", "operation"], pair).with_footprint(pair_footprint),
         Procedure::multi("Everywhere", ["operation"], everywhere),
     ];
-    Registry::new().schema("counters", DDL, procedures).expect("valid schema")
+    Registry::new().schema("counters", DDL, procedures.into_iter().chain(further)).expect("valid schema")
 }
 
 /// Returns a counter's value, or an impossible value if its history does not match.
@@ -159,7 +164,7 @@ fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
 }
 
 /// Writes a row in every partition.
-fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
+pub(super) fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     for partition in 0..tx.partitions() {
         let mut tx = tx.partition(partition);
         let (table, now_us) = (tx.tables()[1], Access::now_us(&tx));
@@ -175,6 +180,9 @@ pub(super) enum Operation {
     Pair { key: i64, other: i64 },
     Read { key: i64 },
     Everywhere,
+    Decide { card: i64, device: i64 },
+    Label { event: i64, device: i64 },
+    Deploy,
 }
 
 impl Operation {
@@ -197,11 +205,17 @@ pub(super) fn batch(
         Operation::Pair { key, other } => ("Pair", vec![key, other, number]),
         Operation::Read { key } => ("Read", vec![key]),
         Operation::Everywhere => ("Everywhere", vec![number]),
+        Operation::Decide { card, device } => ("pay", vec![card, number, device]),
+        Operation::Label { event, .. } => ("pay.label", vec![event]),
+        Operation::Deploy => ("Deploy", vec![number]),
     };
     let mut bytes = Vec::new();
     let mut writer = ParamWriter::new(&mut bytes);
     for parameter in parameters {
         writer.put_i64(parameter);
+    }
+    if matches!(operation, Operation::Label { .. }) {
+        writer.put_str("fraud");
     }
     writer.finish();
     let parameters = 0..bytes.len() as u32;

@@ -9,6 +9,7 @@ use super::{
     faults::{Faults, chance},
     member::{Member, PARTITIONS},
     oracle::{self, FinalState, Observation, Outcome},
+    policy,
     workload::{self, KEYS, Operation},
 };
 use bytes::Bytes;
@@ -56,6 +57,17 @@ pub(super) struct Report {
     /// Number of snapshots fetched from another member.
     pub(super) fetched: u64,
     pub(super) wiped: u64,
+    /// Number of replies that confirmed a label.
+    pub(super) labels: u64,
+    /// Number of replies that confirmed a deployment.
+    pub(super) deployments: u64,
+}
+
+/// The kind of operations that the clients send.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Workload {
+    Counters,
+    Policy,
 }
 
 enum Event {
@@ -85,6 +97,7 @@ struct Client {
 
 /// The complete simulation state: members, clients, network and client history.
 pub(super) struct World {
+    workload: Workload,
     now_us: i64,
     queue: BTreeMap<(i64, u64), Event>,
     scheduled: u64,
@@ -113,15 +126,23 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new(members: usize, seed: u64) -> World {
+        World::with_workload(Workload::Counters, members, seed)
+    }
+
+    pub(super) fn with_workload(workload: Workload, members: usize, seed: u64) -> World {
         let mut rng = SmallRng::seed_from_u64(seed);
         let faults = Faults::swarm(&mut rng);
-        let registry = Arc::new(workload::registry());
+        let registry = Arc::new(match workload {
+            Workload::Counters => workload::registry(),
+            Workload::Policy => policy::registry(),
+        });
         let ring = Arc::new(Ring::new(PARTITIONS));
         // The first member creates the cluster, and the others join while faults are being injected.
         let new = |id| Member::new(id, seed ^ id, registry.clone(), ring.clone());
         let members: Vec<Member> = (FOUNDER..).take(members).map(new).collect();
         let connected = vec![vec![true; members.len()]; members.len()];
         let mut world = World {
+            workload,
             now_us: 0,
             queue: BTreeMap::new(),
             scheduled: 0,
@@ -346,6 +367,11 @@ impl World {
                 assert_eq!(*first, entry, "a committed entry changed");
             }
         }
+
+        if self.workload == Workload::Policy {
+            member.up.as_mut().expect("the member is running").sync_registry();
+        }
+
         let up = member.up.as_ref().expect("the member is running");
         if up.consensus.leader_epoch().is_some() {
             assert_eq!(
@@ -530,6 +556,12 @@ impl World {
                 return self.submit(client, observed.operation, Some(number));
             }
         }
+
+        if self.workload == Workload::Policy {
+            let operation = policy::choose(&mut self.rng, self.next_operation, &self.history);
+            return self.submit(client, operation, None);
+        }
+
         let (key, choice) = (self.rng.random_range(0..=KEYS), self.rng.random_range(0..100));
         let operation = match choice {
             0..45 => Operation::Append { key },
@@ -551,12 +583,20 @@ impl World {
 
     fn submit_to(&mut self, client: usize, member: usize, operation: Operation, retry_of: Option<i64>) {
         let target = match operation {
-            Operation::Everywhere | Operation::Pair { .. } => Target::All,
+            Operation::Everywhere
+            | Operation::Pair { .. }
+            | Operation::Decide { .. }
+            | Operation::Label { .. }
+            | Operation::Deploy => Target::All,
             Operation::Append { key } | Operation::Read { key } => {
                 Target::Partition(self.ring.partition_of_int(key))
             }
         };
+
+        // A new leader may have outdated rules until all its partitions have caught up.
+        let awaits_rules = self.workload == Workload::Policy && !self.members[member].serves();
         if self.members[member].running_at(self.now_us).is_none()
+            || awaits_rules
             || self.stalls.blocks_calls(member, self.now_us)
         {
             self.clients[client].last = retry_of;
@@ -612,6 +652,11 @@ impl World {
                 Outcome::NotApplied => self.report.not_applied += 1,
                 _ => {}
             }
+            match (observed.operation, outcome) {
+                (Operation::Label { .. }, Outcome::Done(1)) => self.report.labels += 1,
+                (Operation::Deploy, Outcome::Done(_)) => self.report.deployments += 1,
+                _ => {}
+            }
             for client in &mut self.clients {
                 if client.waits_for.is_some_and(|(waiting, _)| waiting == number) {
                     client.waits_for = None;
@@ -659,7 +704,13 @@ impl World {
             schemas().all(|schema| Some(schema) == schemas().next()),
             "the members have different schemas"
         );
-        oracle::check(&self.history, &final_state(&self.members[0]));
+
+        let final_state = final_state(&self.members[0]);
+        oracle::check(&self.history, &final_state);
+        if self.workload == Workload::Policy {
+            let stores = Vec::from_iter(stores(&self.members[0]));
+            policy::check(&self.history, &stores, &final_state.everywhere);
+        }
     }
 }
 
