@@ -133,7 +133,7 @@ impl ColumnMap {
 }
 
 /// Parses text, including the values that `tollgate sql` exports but VoltDB's formats lack.
-fn parse_field(declared: &DeclaredField, text: &str) -> Result<Value, String> {
+fn parse_field(declared: &DeclaredField, text: &str) -> Result<Value> {
     let parse_time =
         |sql_type| Some(Value::Timestamp(postgres::input(text, sql_type, &postgres::UTC).ok()?.integer()));
 
