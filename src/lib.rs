@@ -7,12 +7,12 @@
 //! [`main`]. [`testing`] runs them without a server.
 
 pub mod cli;
-pub mod server;
 
 use std::process::ExitCode;
 pub use tollgate_procedures::{self as procedures, results, schema, storage};
 use tollgate_registry::Registry;
 pub use tollgate_registry::testing;
+pub use tollgate_server as server;
 
 /// Common imports for a crate with custom stored procedures: `use tollgate::prelude::*;`.
 pub mod prelude {

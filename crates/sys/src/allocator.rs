@@ -72,7 +72,7 @@ fn record_allocation(start: *mut u8, bytes: usize) {
 // SAFETY: every method forwards to mimalloc and returns its result unchanged. The accounting never
 // dereferences a pointer, and an alignment is omitted only if every block has it.
 unsafe impl GlobalAlloc for Allocator {
-    #[inline]
+    // `#[inline]` would compile these methods in the binary crate, which may be unoptimized.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe {
@@ -85,7 +85,6 @@ unsafe impl GlobalAlloc for Allocator {
         start
     }
 
-    #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe { self.0.alloc_zeroed(layout) };
@@ -93,7 +92,6 @@ unsafe impl GlobalAlloc for Allocator {
         start
     }
 
-    #[inline]
     unsafe fn realloc(&self, old: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe { self.0.realloc(old, layout, bytes) };
@@ -104,7 +102,6 @@ unsafe impl GlobalAlloc for Allocator {
         start
     }
 
-    #[inline]
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         record_free(start, layout.size());
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.

@@ -1,5 +1,8 @@
 //! Node startup and shutdown. Recovers the data directory, then starts the executor, log, snapshot and
 //! network threads that drive the deterministic core.
+//!
+//! An async function is compiled in the crate that spawns it, so this crate contains the machine code of the
+//! front ends' connection loops and must be optimized.
 
 mod components;
 mod contexts;
