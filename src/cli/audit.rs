@@ -3,8 +3,8 @@
 
 use super::{
     options,
-    output::{Grid, counted, grouped, print_json, print_line, time_text},
-    rules::api::{Api, progress_bar},
+    output::{Grid, counted, grouped, print_json, print_line, progress_bar, time_text},
+    rules::api::Api,
 };
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};

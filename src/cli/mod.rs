@@ -8,19 +8,14 @@ mod backup;
 mod call;
 mod cluster;
 mod completions;
-mod csv_reader;
 #[cfg(feature = "demo")]
 mod demo;
 mod explain;
 mod export;
 mod init;
-mod load;
 mod log;
 mod logging;
 mod new;
-mod node;
-mod options;
-mod output;
 mod program;
 #[cfg(feature = "demo")]
 #[cfg(test)]
@@ -29,7 +24,6 @@ mod restore;
 mod rules;
 mod schema;
 mod serve;
-mod source;
 mod sql;
 mod status;
 mod stream;
@@ -44,6 +38,7 @@ pub use program::Program;
 use anyhow::Result;
 use clap::{Parser, Subcommand};
 use std::{io, process::ExitCode, sync::LazyLock};
+use tollgate_cli_core::{load, node, options, output, source};
 
 #[derive(Parser)]
 #[command(name = "tollgate", version, about = ABOUT, after_help = examples(), max_term_width = 110)]

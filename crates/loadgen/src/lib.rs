@@ -7,3 +7,4 @@
 pub mod audit;
 pub mod replay;
 pub mod simulate;
+pub mod topic_reader;

@@ -89,7 +89,9 @@ fn front_ends_do_not_depend_on_each_other() {
     for package in lock["package"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
         front_ends += usize::from(name.starts_with("tollgate-api-"));
-        if ["tollgate", "tollgate-fuzz", "tollgate-loadgen", "tollgate-server", "bench"].contains(&name) {
+        if ["tollgate", "tollgate-cli-core", "tollgate-fuzz", "tollgate-loadgen", "tollgate-server", "bench"]
+            .contains(&name)
+        {
             continue;
         }
         let dependencies = package.get("dependencies").and_then(toml::Value::as_array).into_iter().flatten();

@@ -13,7 +13,6 @@ mod report;
 mod simulate;
 mod simulators;
 mod stats;
-mod topic_reader;
 mod view;
 mod workload;
 
@@ -38,15 +37,17 @@ use std::{
     time::Duration,
 };
 use tollgate_config::{Config, Listen};
-use tollgate_loadgen::simulate::{
-    cards::CARDS,
-    drive::{self, DriverContext, Rate, riders::COPIED_CARD},
+use tollgate_loadgen::{
+    simulate::{
+        cards::CARDS,
+        drive::{self, DriverContext, Rate, riders::COPIED_CARD},
+    },
+    topic_reader::TopicReader,
 };
 use tollgate_sys::{
     clock,
     stop::{self, StopSignal},
 };
-use topic_reader::TopicReader;
 use view::View;
 use workload::Seconds;
 

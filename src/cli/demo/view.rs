@@ -1,6 +1,6 @@
 //! Live metro statistics on standard error: a table on a terminal, otherwise one line per second.
 
-use super::{simulators::Tallies, stats::DemoStats, topic_reader::ReadProgress};
+use super::{simulators::Tallies, stats::DemoStats};
 use crate::cli::{
     demo::report::Report,
     output::{Grid, bytes_text, grouped, sanitized},
@@ -8,7 +8,10 @@ use crate::cli::{
 use indicatif::{ProgressBar, ProgressStyle};
 use std::time::Instant;
 use tollgate_client::latency::LatencySummary;
-use tollgate_loadgen::simulate::tally::{CallTally, Outcome, TapTally};
+use tollgate_loadgen::{
+    simulate::tally::{CallTally, Outcome, TapTally},
+    topic_reader::ReadProgress,
+};
 use tollgate_sys::clock;
 use unicode_width::UnicodeWidthStr;
 

@@ -2,11 +2,10 @@
 
 use crate::cli::{
     node::NodeUrl,
-    output::{Grid, print_json, print_line, sanitized},
+    output::{Grid, print_json, print_line, progress_bar, sanitized},
 };
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Map, Value as Json};
 use std::{
@@ -138,12 +137,6 @@ impl Api {
         if self.json { print_json(response) } else { print_line(text(response).trim_end()) }?;
         Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Returns a progress bar that is shown only on a terminal and is cleared when dropped.
-pub(in crate::cli) fn progress_bar() -> ProgressBar {
-    let style = ProgressStyle::with_template("{bar:40} {percent:>3} %  {msg}");
-    ProgressBar::no_length().with_style(style.expect("the progress template should be valid"))
 }
 
 /// Deserializes a response body, or returns the error that it reports.

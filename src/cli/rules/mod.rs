@@ -4,8 +4,6 @@
 pub(super) mod api;
 mod casework;
 mod changes;
-mod csv_file;
-mod event_file;
 mod html_report;
 mod import;
 mod models;

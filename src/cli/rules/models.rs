@@ -1,7 +1,7 @@
 //! `tollgate rules models`, and the transfer of model files to and from a server.
 
-use super::api::{Api, cell, path, progress_bar, table};
-use crate::cli::options;
+use super::api::{Api, cell, path, table};
+use crate::cli::{options, output::progress_bar};
 use anyhow::{Context, Result, ensure};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use clap::Args;

@@ -4,7 +4,6 @@
 use super::{
     api::{Api, Attribution, cell, path},
     casework::Policy,
-    csv_file::{Columns, send_in_batches},
 };
 use crate::cli::options;
 use anyhow::{Context, Result, ensure};
@@ -17,6 +16,7 @@ use tollgate_api_http::{
     lists::{ListChangeRequest, ListChangeResult, NewListEntry},
 };
 use tollgate_api_http_admin::casework::{LabelEntry, LabelRequest, LabelResult};
+use tollgate_cli_core::csv_file::{Columns, send_in_batches};
 use tollgate_rules::{
     model::iso,
     runtime::{labels::LabelValue, lists::EntryText},
@@ -135,7 +135,7 @@ impl Label {
             (None, None) => Columns::IdAndLabel,
         };
         let (mut warnings, mut ambiguous) = (BTreeSet::new(), 0);
-        send_in_batches(&self.file, &columns, |lines| {
+        send_in_batches(&self.file, &columns, &mut |lines| {
             let labels = lines.iter().map(|line| self.entry(line)).collect::<Result<_>>()?;
             let request = LabelRequest {
                 column: self.column.clone(),
@@ -203,7 +203,7 @@ impl List {
         match &self.file {
             Some(file) => {
                 let columns = self.heading.clone().map_or(Columns::First, |one| Columns::Headings(vec![one]));
-                send_in_batches(file, &columns, |lines| {
+                send_in_batches(file, &columns, &mut |lines| {
                     send(lines.iter().map(|line| &*line[0]).filter(|entry| !entry.is_empty()).collect())
                 })
             }

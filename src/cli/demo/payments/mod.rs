@@ -8,7 +8,7 @@ mod run;
 mod stats;
 mod view;
 
-use super::{announce, ports::Ports, topic_reader::TopicReader};
+use super::{announce, ports::Ports};
 use crate::{
     cli::{
         demo::workload::{self, Seconds},
@@ -35,7 +35,10 @@ use std::{
 };
 use tollgate_client::address::HTTP_PORT;
 use tollgate_config::{Config, Listen};
-use tollgate_loadgen::simulate::drive::{self, DriverContext, Rate};
+use tollgate_loadgen::{
+    simulate::drive::{self, DriverContext, Rate},
+    topic_reader::TopicReader,
+};
 use tollgate_node::settings::packs;
 use tollgate_registry::Registry;
 use tollgate_rules::bundled::PAYMENTS;

@@ -1,9 +1,5 @@
 //! `tollgate replay`: replays recorded taps against a server.
 
-mod file;
-mod prepare;
-mod taps;
-
 use super::{report::Report, workload};
 use crate::cli::{
     node::VoltPort,
@@ -13,14 +9,16 @@ use crate::cli::{
 use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Value as Json, json};
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
-use taps::{Replayer, UnknownLocations};
+use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 use tollgate_loadgen::{
-    replay::{locations::Locations, survey::Survey, tap::LineError},
+    replay::{
+        file,
+        locations::Locations,
+        prepare,
+        replayer::{Replayer, UnknownLocations},
+        survey::Survey,
+        tap::LineError,
+    },
     simulate::drive::{Rate, riders::RideTallies},
 };
 use tollgate_schema::value::timestamp::parse_timestamp;
@@ -89,7 +87,7 @@ impl Tfl {
         let start_us = parse_timestamp(&self.date).with_context(|| {
             format!("--date: invalid date {:?}; expected a date such as 2009-11-01", self.date)
         })?;
-        let (survey, truncation) = survey(&self.file)?;
+        let (survey, truncation) = file::survey(&self.file)?;
         let known = self.stations.as_deref().map(file::station_names).transpose()?;
         let locations = Locations::new(&survey.stations, &survey.bus_routes, known.as_ref());
         let server = self.server.address()?;
@@ -118,16 +116,6 @@ impl Tfl {
         let succeeded = report.errors() == 0 && !stop.is_stopped();
         Ok(if succeeded { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
-}
-
-/// Scans the file for stations, routes and cards. Also returns the error message if the file is truncated.
-fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
-    let mut survey = Survey::default();
-    let truncation = file::for_each_line(path, |line, fields| {
-        survey.add(line, fields)?;
-        Ok(true)
-    })?;
-    Ok((survey, truncation))
 }
 
 /// A summary of the replayed file.

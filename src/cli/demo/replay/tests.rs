@@ -2,7 +2,7 @@
 
 use super::*;
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::{path::Path, sync::Arc};
 use tollgate_client::testing;
 use tollgate_schema::{
     codec::{
@@ -104,7 +104,7 @@ fn unknown_stations_are_sorted_by_frequency() {
 fn tfl_dataset_is_parsed() {
     let data = Path::new(&std::env::var("TOLLGATE_DATASETS").expect("TOLLGATE_DATASETS must be set"))
         .join("tfl-2009");
-    let (survey, truncation) = survey(&data.join("events-1.csv.gz")).unwrap();
+    let (survey, truncation) = file::survey(&data.join("events-1.csv.gz")).unwrap();
     assert_eq!((survey.lines, truncation), (400_000, None));
     assert_eq!((survey.stations.len(), survey.bus_routes.len()), (428, 715));
     assert_eq!(survey.cards().len(), 312_908);

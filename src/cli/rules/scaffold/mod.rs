@@ -85,15 +85,7 @@ impl Source for FileSource<'_> {
     }
 
     fn scan(&self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
-        let (mut data, mut malformed) = (DataFile::open(self.path)?, 0);
-        while data.advance()? {
-            if data.malformed().is_some() {
-                malformed += 1;
-            } else if !visit(&|index| data.cell(index)) {
-                break;
-            }
-        }
-        Ok(malformed)
+        DataFile::open(self.path)?.scan(visit)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Load progress on standard error: a progress bar on a terminal, otherwise a periodic line.
 
-use crate::cli::output::{counted, grouped};
+use crate::output::{counted, grouped};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
     sync::{
@@ -15,7 +15,7 @@ use tollgate_sys::clock;
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The progress display of a load.
-pub(in crate::cli) struct Progress {
+pub struct Progress {
     bar: ProgressBar,
     /// Bytes read from the file, before decompression.
     read_bytes: Arc<AtomicU64>,
@@ -24,7 +24,7 @@ pub(in crate::cli) struct Progress {
 }
 
 impl Progress {
-    pub(in crate::cli) fn new(read_bytes: Arc<AtomicU64>, total_bytes: Option<u64>) -> Progress {
+    pub fn new(read_bytes: Arc<AtomicU64>, total_bytes: Option<u64>) -> Progress {
         let (bar, template) = match total_bytes {
             Some(total) => (ProgressBar::new(total), "{bar:40} {bytes}/{total_bytes} {eta}  {msg}"),
             None => (ProgressBar::no_length(), "{spinner} {bytes}  {msg}"),
@@ -34,7 +34,7 @@ impl Progress {
         Progress { bar, read_bytes, total_bytes, next_line: clock::now() + LINE_INTERVAL }
     }
 
-    pub(in crate::cli) fn show(&mut self, loaded: u64, failed: u64) {
+    pub fn show(&mut self, loaded: u64, failed: u64) {
         let read = self.read_bytes.load(Ordering::Relaxed);
         if !self.bar.is_hidden() {
             self.bar.set_position(read);
@@ -45,7 +45,7 @@ impl Progress {
         }
     }
 
-    pub(in crate::cli) fn end(&self) {
+    pub fn end(&self) {
         self.bar.finish_and_clear();
     }
 }

@@ -16,13 +16,13 @@ use std::{
 use tollgate_schema::ddl;
 
 /// Resolves an included file relative to the script. Falls back to the current directory, as sqlcmd does.
-pub(super) fn resolve_include(script: Option<&Path>, name: &str) -> PathBuf {
+pub fn resolve_include(script: Option<&Path>, name: &str) -> PathBuf {
     let sibling = script.and_then(Path::parent).map(|directory| directory.join(name));
     sibling.filter(|path| path.exists()).unwrap_or_else(|| name.into())
 }
 
 /// Reads a schema file and the files that it includes.
-pub(super) fn schema_file(path: &Path) -> Result<ddl::Source> {
+pub fn schema_file(path: &Path) -> Result<ddl::Source> {
     let name = path.display().to_string();
     let text = std::fs::read_to_string(path).with_context(|| format!("schema: {name} could not be read"))?;
     let mut find = |script: &str, name: &str| {
@@ -34,12 +34,12 @@ pub(super) fn schema_file(path: &Path) -> Result<ddl::Source> {
 }
 
 /// An input stream that decompresses gzip and tracks its progress.
-pub(crate) struct Source {
+pub struct Source {
     reader: BufReader<Box<dyn Read>>,
     /// File size before decompression. `None` for standard input.
-    pub(crate) total_bytes: Option<u64>,
+    pub total_bytes: Option<u64>,
     /// Bytes read so far, before decompression.
-    pub(crate) read_bytes: Arc<AtomicU64>,
+    pub read_bytes: Arc<AtomicU64>,
 }
 
 struct Counting<R> {
@@ -94,7 +94,7 @@ impl Read for ReadAhead {
 }
 
 impl Source {
-    pub(crate) fn open(path: &Path) -> Result<Source> {
+    pub fn open(path: &Path) -> Result<Source> {
         let read_bytes = Arc::new(AtomicU64::new(0));
         let counting = |inner| Counting { inner, read_bytes: read_bytes.clone() };
         let (input, total_bytes): (Box<dyn Read + Send>, _) = if path == Path::new("-") {
@@ -111,7 +111,7 @@ impl Source {
     }
 
     /// Skips `lines` lines and returns a reader for the rest.
-    pub(crate) fn skip_lines(mut self, lines: u64) -> Result<impl BufRead> {
+    pub fn skip_lines(mut self, lines: u64) -> Result<impl BufRead> {
         for _ in 0..lines {
             let skipped = self.reader.skip_until(b'\n').context("the file cannot be read")?;
             if skipped == 0 {

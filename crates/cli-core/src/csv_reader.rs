@@ -12,12 +12,12 @@ const FIELDS_MAX: usize = 4096;
 
 /// A record whose fields are text or raw bytes.
 #[derive(Debug, Default)]
-pub(super) struct Record<Fields = StringRecord> {
+pub struct Record<Fields = StringRecord> {
     /// The line on which the record begins, counted from 1.
-    pub(super) line: u64,
-    pub(super) fields: Fields,
+    pub line: u64,
+    pub fields: Fields,
     /// The index of the offending field and the reason, if the record is malformed.
-    pub(super) malformed: Option<(usize, String)>,
+    pub malformed: Option<(usize, String)>,
 }
 
 impl Record<ByteRecord> {
@@ -35,7 +35,7 @@ impl Record<ByteRecord> {
 
 /// An error after which the rest of the file cannot be read.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ReadError {
+pub enum ReadError {
     #[error("the file cannot be read: {0}")]
     Io(#[from] std::io::Error),
     #[error("line {line}: quoted field {problem}")]
@@ -43,7 +43,7 @@ pub(super) enum ReadError {
 }
 
 /// A streaming reader of records.
-pub(super) struct Records<R> {
+pub struct Records<R> {
     input: R,
     syntax: Syntax,
     /// The current line.
@@ -56,26 +56,25 @@ pub(super) struct Records<R> {
 }
 
 impl<R: BufRead> Records<R> {
-    pub(super) fn new(input: R, separator: u8) -> Records<R> {
+    pub fn new(input: R, separator: u8) -> Records<R> {
         let field_bytes_max = VALUE_BYTES_MAX as usize;
         let syntax = Syntax { separator, trim: Trim::AfterQuotes, field_bytes_max, ..Syntax::default() };
         Records { input, syntax, line: 1, spare: None, previous_size: (0, 0), ended: false }
     }
 
     /// Treats quotes as ordinary characters.
-    #[cfg(feature = "demo")]
-    pub(super) fn without_quoting(mut self) -> Records<R> {
+    pub fn without_quoting(mut self) -> Records<R> {
         self.syntax.quote = None;
         self
     }
 
     /// Returns the next record, skipping empty lines, or `None` at the end of the file.
-    pub(super) fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
+    pub fn next_record(&mut self) -> Result<Option<Record>, ReadError> {
         Ok(self.next_raw_record()?.map(Record::decode))
     }
 
     /// Like [`Records::next_record`], but reuses the memory of `record`. Returns false at the end.
-    pub(super) fn read_into(&mut self, record: &mut Record) -> Result<bool, ReadError> {
+    pub fn read_into(&mut self, record: &mut Record) -> Result<bool, ReadError> {
         let Some(next) = self.next_record()? else { return Ok(false) };
         let mut spare = std::mem::replace(record, next).fields.into_byte_record();
         spare.clear();
@@ -84,7 +83,7 @@ impl<R: BufRead> Records<R> {
     }
 
     /// Like [`Records::next_record`], without UTF-8 validation.
-    pub(super) fn next_raw_record(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
+    pub fn next_raw_record(&mut self) -> Result<Option<Record<ByteRecord>>, ReadError> {
         self.skip_while(is_line_break)?;
         if self.ended {
             return Ok(None);
@@ -166,7 +165,7 @@ impl<R: BufRead> Records<R> {
 }
 
 /// Skips the UTF-8 byte order mark at the start of a file, if there is one.
-pub(super) fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<()> {
+pub fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<()> {
     const MARK: &[u8] = "\u{feff}".as_bytes();
     if file.fill_buf()?.starts_with(MARK) {
         file.consume(MARK.len());
@@ -175,7 +174,7 @@ pub(super) fn skip_byte_order_mark(file: &mut impl BufRead) -> std::io::Result<(
 }
 
 /// Returns the first record, or an empty one if it cannot be read. Used to detect the separator.
-pub(super) fn first_record(bytes: &[u8], separator: u8) -> StringRecord {
+pub fn first_record(bytes: &[u8], separator: u8) -> StringRecord {
     let first = Records::new(bytes, separator).next_record().ok().flatten();
     first.map_or_else(StringRecord::new, |record| record.fields)
 }

@@ -1,12 +1,13 @@
 //! Readers for the tap and station CSV files.
 
-use crate::cli::{
-    csv_reader::{ReadError, Records, skip_byte_order_mark},
-    source::Source,
-};
+use super::survey::Survey;
 use anyhow::{Context, Result, bail, ensure};
 use csv::StringRecord;
 use std::{collections::BTreeSet, io, path::Path};
+use tollgate_cli_core::{
+    csv_reader::{ReadError, Records, skip_byte_order_mark},
+    source::Source,
+};
 
 /// Calls `visit` with each line's number and fields until it returns `false`. Returns the decompression error
 /// if the file is truncated.
@@ -34,8 +35,18 @@ fn open(path: &Path) -> Result<Records<impl io::BufRead>> {
     Ok(Records::new(file, b','))
 }
 
+/// Scans the file for stations, routes and cards. Also returns the error message if the file is truncated.
+pub fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
+    let mut survey = Survey::default();
+    let truncation = for_each_line(path, |line, fields| {
+        survey.add(line, fields)?;
+        Ok(true)
+    })?;
+    Ok((survey, truncation))
+}
+
 /// Reads the station names from the first column, skipping the header.
-pub(super) fn station_names(path: &Path) -> Result<BTreeSet<String>> {
+pub fn station_names(path: &Path) -> Result<BTreeSet<String>> {
     let (mut records, mut names) = (open(path)?, BTreeSet::new());
     let mut next = || records.next_record().with_context(|| path.display().to_string());
     let _header = next()?;
@@ -48,7 +59,7 @@ pub(super) fn station_names(path: &Path) -> Result<BTreeSet<String>> {
         }
     }
     ensure!(!names.is_empty(), "{} contains no stations", path.display());
-    let max = tollgate_loadgen::replay::locations::NAMES_MAX;
+    let max = crate::replay::locations::NAMES_MAX;
     ensure!(names.len() <= max, "{} contains more than {max} stations", path.display());
     Ok(names)
 }

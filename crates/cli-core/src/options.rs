@@ -10,12 +10,12 @@ use tollgate_schema::duration;
 const NUMBER_MAX: f64 = 1e9;
 
 /// Parses a positive number.
-pub(super) fn positive(text: &str) -> Result<f64> {
+pub fn positive(text: &str) -> Result<f64> {
     check_positive(text.parse().context("expected a number")?)
 }
 
 /// Parses a positive duration into seconds. A number without a unit is in seconds.
-pub(super) fn seconds(text: &str) -> Result<f64> {
+pub fn seconds(text: &str) -> Result<f64> {
     match text.parse() {
         Ok(number) => check_positive(number),
         Err(_) => check_positive(duration::parse(text)?.as_secs_f64()),
@@ -28,7 +28,7 @@ fn check_positive(number: f64) -> Result<f64> {
 }
 
 /// Returns a path parser that expands a leading `~`, which shells do not do in `--option=~/path`.
-pub(super) fn path() -> impl TypedValueParser<Value = PathBuf> {
+pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(units::expand_home)
 }
 

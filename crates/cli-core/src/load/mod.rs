@@ -4,10 +4,10 @@
 mod columns;
 mod data_file;
 mod parquet;
-pub(super) mod progress;
-pub(super) mod rejects;
+pub mod progress;
+pub mod rejects;
 
-pub(super) use data_file::DataFile;
+pub use data_file::DataFile;
 
 use super::{
     csv_reader::{ReadError, Records},
@@ -42,7 +42,7 @@ use tollgate_sys::{clock, stop::StopSignal};
 /// Load a CSV or Parquet file into a table
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
-pub(super) struct Load {
+pub struct Load {
     /// Name of the destination table
     table: String,
     /// Input file: CSV, gzip-compressed CSV (`.gz`), Parquet (`.parquet`), or `-` for standard input
@@ -115,13 +115,13 @@ struct Outcome {
 type Shared = Arc<Mutex<Outcome>>;
 
 impl Load {
-    pub(super) fn run(self) -> Result<ExitCode> {
+    pub fn run(self) -> Result<ExitCode> {
         let stop = StopSignal::on_signals()?;
         self.load(&stop)
     }
 
     /// Parses the arguments of the SQL shell's `\import` command.
-    pub(super) fn from_shell_args(words: &[&str], server: &VoltPort) -> Result<Load> {
+    pub fn from_shell_args(words: &[&str], server: &VoltPort) -> Result<Load> {
         let command = Load::augment_args(clap::Command::new("\\import").no_binary_name(true));
         let matches = command.try_get_matches_from(words);
         let matches =
@@ -135,7 +135,7 @@ impl Load {
     }
 
     /// Runs the load with the SQL shell's stop signal. Returns an error if any row fails.
-    pub(super) fn run_in_shell(self, stop: &StopSignal) -> Result<()> {
+    pub fn run_in_shell(self, stop: &StopSignal) -> Result<()> {
         ensure!(self.load(stop)? == ExitCode::SUCCESS, "not all rows were loaded");
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The rejects file: a CSV file with the line number, error and original fields of each failed row. It is
 //! created on the first failure.
 
-use crate::cli::output::grouped;
+use crate::output::grouped;
 use anyhow::{Context, Result};
 use csv::StringRecord;
 use std::{
@@ -10,12 +10,12 @@ use std::{
 };
 
 /// A writer for the rejects file that also counts failures by reason.
-pub(in crate::cli) struct Rejects {
+pub struct Rejects {
     path: PathBuf,
     writer: Option<csv::Writer<File>>,
     /// The first error from writing the file.
     write_error: Option<anyhow::Error>,
-    pub(in crate::cli) count: u64,
+    pub count: u64,
     reasons: Vec<Reason>,
 }
 
@@ -31,23 +31,23 @@ struct Reason {
 const REASONS_MAX: usize = 10;
 
 /// Returns the default rejects path: the input's file name plus `.rejects.csv`, in the current directory.
-pub(in crate::cli) fn default_path(file: &Path) -> PathBuf {
+pub fn default_path(file: &Path) -> PathBuf {
     let name =
         file.file_name().filter(|name| *name != "-").map_or("stdin".into(), |name| name.to_string_lossy());
     PathBuf::from(format!("{name}.rejects.csv"))
 }
 
 impl Rejects {
-    pub(in crate::cli) fn new(path: PathBuf) -> Rejects {
+    pub fn new(path: PathBuf) -> Rejects {
         Rejects { path, writer: None, write_error: None, count: 0, reasons: Vec::new() }
     }
 
-    pub(in crate::cli) fn path(&self) -> &Path {
+    pub fn path(&self) -> &Path {
         &self.path
     }
 
     /// Returns one summary line per distinct reason, in file order.
-    pub(in crate::cli) fn reasons(&self) -> Vec<String> {
+    pub fn reasons(&self) -> Vec<String> {
         let mut reasons: Vec<&Reason> = self.reasons.iter().collect();
         reasons.sort_by_key(|reason| reason.line);
         let text = |reason: &Reason| match reason.count {
@@ -60,7 +60,7 @@ impl Rejects {
         reasons.into_iter().map(text).chain(others).collect()
     }
 
-    pub(in crate::cli) fn add(&mut self, line: u64, reason: &str, record: &StringRecord) {
+    pub fn add(&mut self, line: u64, reason: &str, record: &StringRecord) {
         self.count += 1;
         if let Some(known) = self.reasons.iter_mut().find(|known| known.text == reason) {
             known.count += 1;
@@ -90,7 +90,7 @@ impl Rejects {
     }
 
     /// Flushes the file. Fails if any rejected row could not be written.
-    pub(in crate::cli) fn finish(&mut self) -> Result<()> {
+    pub fn finish(&mut self) -> Result<()> {
         if let Some(error) = self.write_error.take() {
             return Err(error);
         }

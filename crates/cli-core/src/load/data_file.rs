@@ -2,7 +2,7 @@
 //! table. A CSV file must have a header.
 
 use super::{columns::SEPARATORS, parquet::is_parquet, progress::Progress, read_first_line};
-use crate::cli::{
+use crate::{
     csv_reader::{self, Record, Records},
     source::Source,
 };
@@ -18,6 +18,7 @@ use std::{
         atomic::{AtomicU64, Ordering},
     },
 };
+use tollgate_authoring::scaffold::Row;
 use tollgate_formats::columnar::ParquetReader;
 use tollgate_schema::{types::Type, value::Value};
 
@@ -29,10 +30,10 @@ enum Rows {
 }
 
 /// An open file and its current row.
-pub(in crate::cli) struct DataFile {
-    pub(in crate::cli) headers: Vec<String>,
+pub struct DataFile {
+    pub headers: Vec<String>,
     /// The column types of a Parquet file.
-    pub(in crate::cli) types: Option<Vec<Type>>,
+    pub types: Option<Vec<Type>>,
     rows: Rows,
     current: Record,
     read_bytes: Arc<AtomicU64>,
@@ -40,7 +41,7 @@ pub(in crate::cli) struct DataFile {
 }
 
 impl DataFile {
-    pub(in crate::cli) fn open(path: &Path) -> Result<DataFile> {
+    pub fn open(path: &Path) -> Result<DataFile> {
         let (name, current) = (path.display(), Record::default());
         if is_parquet(path) {
             let file = File::open(path).with_context(|| format!("{name} could not be opened"))?;
@@ -65,12 +66,12 @@ impl DataFile {
         Ok(DataFile { headers, types: None, rows: Rows::Csv(records), current, read_bytes, total_bytes })
     }
 
-    pub(in crate::cli) fn progress(&self) -> Progress {
+    pub fn progress(&self) -> Progress {
         Progress::new(self.read_bytes.clone(), self.total_bytes)
     }
 
     /// Moves to the next row. Returns false at the end of the file.
-    pub(in crate::cli) fn advance(&mut self) -> Result<bool> {
+    pub fn advance(&mut self) -> Result<bool> {
         let reader = match &mut self.rows {
             Rows::Csv(records) => return Ok(records.read_into(&mut self.current)?),
             Rows::Parquet(reader) => reader,
@@ -96,8 +97,21 @@ impl DataFile {
         Ok(true)
     }
 
+    /// Visits the well-formed rows until `visit` returns false. Returns the number of malformed rows.
+    pub fn scan(mut self, visit: &mut dyn FnMut(Row<'_>) -> bool) -> Result<u64> {
+        let mut malformed = 0;
+        while self.advance()? {
+            if self.malformed().is_some() {
+                malformed += 1;
+            } else if !visit(&|column| self.cell(column)) {
+                break;
+            }
+        }
+        Ok(malformed)
+    }
+
     /// Returns the reason if the current row cannot be split into the header's columns.
-    pub(in crate::cli) fn malformed(&self) -> Option<String> {
+    pub fn malformed(&self) -> Option<String> {
         let (fields, expected) = (self.current.fields.len(), self.headers.len());
         match &self.current.malformed {
             Some((field, reason)) => Some(format!("field {}: {reason}", field + 1)),
@@ -107,7 +121,7 @@ impl DataFile {
 
     /// Returns the text of a column, or `None` for NULL. In Parquet, an empty string is not NULL.
     #[inline]
-    pub(in crate::cli) fn cell(&self, column: usize) -> Option<&str> {
+    pub fn cell(&self, column: usize) -> Option<&str> {
         self.current
             .fields
             .get(column)
@@ -115,11 +129,11 @@ impl DataFile {
     }
 
     /// Returns the line number in a CSV file, or the row number in a Parquet file.
-    pub(in crate::cli) fn line(&self) -> u64 {
+    pub fn line(&self) -> u64 {
         self.current.line
     }
 
-    pub(in crate::cli) fn record(&self) -> &StringRecord {
+    pub fn record(&self) -> &StringRecord {
         &self.current.fields
     }
 }

@@ -1,13 +1,13 @@
 //! Creates the stations and cards that the replayed taps refer to.
 
+use crate::{
+    replay::{locations::Locations, survey::Survey, tap::Ticket},
+    simulate::tally::CallTally,
+};
 use anyhow::{Result, ensure};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tollgate_client::{Pipeline, ServerAddress};
-use tollgate_loadgen::{
-    replay::{locations::Locations, survey::Survey, tap::Ticket},
-    simulate::tally::CallTally,
-};
 use tollgate_sys::clock;
 
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
@@ -18,7 +18,7 @@ const BALANCE_CENTS: i32 = 10_000;
 const SEASON_US: i64 = 366 * 24 * 3_600 * 1_000_000;
 
 /// Upserts the stations and bus routes.
-pub(super) fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
+pub fn stations(server: &ServerAddress, locations: &Locations) -> Result<()> {
     let (tally, mut pipeline) = open(server, STATION_WINDOW, false)?;
     for station in locations.new_stations() {
         pipeline.call("STATIONS.upsert", (), clock::now(), |params| {
@@ -33,7 +33,7 @@ pub(super) fn stations(server: &ServerAddress, locations: &Locations) -> Result<
 }
 
 /// Creates the missing cards.
-pub(super) fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64) -> Result<()> {
+pub fn cards(server: &ServerAddress, window: u32, survey: &Survey, start_us: i64) -> Result<()> {
     let (tally, mut pipeline) = open(server, window, true)?;
     for (card_id, ticket) in survey.cards() {
         let season = ticket == Ticket::Season;

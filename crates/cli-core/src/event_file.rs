@@ -1,7 +1,7 @@
 //! Files of past events: the options, progress display and rejected rows that `import`, `backtest` and
 //! `export` have in common.
 
-use crate::cli::{
+use crate::{
     load::{
         DataFile,
         progress::Progress,
@@ -21,7 +21,7 @@ const PROGRESS_ROWS: u64 = 4096;
 
 /// The options for reading event files. They override the policy's `[import]` section.
 #[derive(Args)]
-pub(super) struct FileOptions {
+pub struct FileOptions {
     /// File column with each event's label [default: the policy's label column]
     #[arg(long, value_name = "COLUMN")]
     label_column: Option<String>,
@@ -39,7 +39,7 @@ pub(super) struct FileOptions {
     map: Vec<(String, String)>,
     /// Output file for rejected rows [default: `FILE.rejects.csv` in the current directory]
     #[arg(long, value_name = "FILE", value_parser = options::path())]
-    pub(super) rejects: Option<PathBuf>,
+    pub rejects: Option<PathBuf>,
 }
 
 fn assignment(text: &str) -> Result<(String, String), &'static str> {
@@ -48,7 +48,7 @@ fn assignment(text: &str) -> Result<(String, String), &'static str> {
 }
 
 impl FileOptions {
-    pub(super) fn overrides(&self) -> ImportDefaults {
+    pub fn overrides(&self) -> ImportDefaults {
         ImportDefaults {
             label_column: self.label_column.clone(),
             label_time: self.label_time.clone(),
@@ -60,22 +60,22 @@ impl FileOptions {
 }
 
 /// Returns whether two paths refer to the same existing file.
-pub(super) fn is_same_file(one: &Path, other: &Path) -> bool {
+pub fn is_same_file(one: &Path, other: &Path) -> bool {
     one.canonicalize().is_ok_and(|one| other.canonicalize().is_ok_and(|other| one == other))
 }
 
 /// An open event file.
-pub(super) struct EventFile {
-    pub(super) data: DataFile,
+pub struct EventFile {
+    pub data: DataFile,
     /// The number of rows read, including the current row and rejected rows.
-    pub(super) rows: u64,
-    pub(super) rejects: Rejects,
+    pub rows: u64,
+    pub rejects: Rejects,
     name: String,
     progress: Progress,
 }
 
 impl EventFile {
-    pub(super) fn open(path: &Path, options: &FileOptions) -> Result<EventFile> {
+    pub fn open(path: &Path, options: &FileOptions) -> Result<EventFile> {
         let data = DataFile::open(path)?;
         let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
         ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
@@ -84,12 +84,12 @@ impl EventFile {
     }
 
     /// Adds a number to the name of the rejects file, to distinguish it from that of another input.
-    pub(super) fn number_rejects(&mut self, number: u32) {
+    pub fn number_rejects(&mut self, number: u32) {
         self.rejects = Rejects::new(self.rejects.path().with_extension(format!("{number}.csv")));
     }
 
     /// Moves to the next well-formed row and rejects the others. Returns false at the end of the file.
-    pub(super) fn advance(&mut self) -> Result<bool> {
+    pub fn advance(&mut self) -> Result<bool> {
         while self.data.advance().with_context(|| self.name.clone())? {
             self.rows += 1;
             if self.rows.is_multiple_of(PROGRESS_ROWS) {
@@ -103,7 +103,7 @@ impl EventFile {
     }
 
     /// Flushes the rejects file, prints a summary of it to standard error, and returns its row count.
-    pub(super) fn finish(&mut self) -> Result<u64> {
+    pub fn finish(&mut self) -> Result<u64> {
         self.progress.end();
         self.rejects.finish()?;
         if self.rejects.count > 0 {

@@ -1,6 +1,13 @@
 //! Sends the taps in a file as procedure calls, either paced by their timestamps or at full speed.
 
 use super::file;
+use crate::{
+    replay::{
+        locations::Locations,
+        tap::{self, Direction, Location},
+    },
+    simulate::drive::{Rate, riders::RideTallies},
+};
 use anyhow::Result;
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
@@ -9,23 +16,16 @@ use std::{
     time::{Duration, Instant},
 };
 use tollgate_client::{ClientError, Pipeline, Reply, ServerAddress};
-use tollgate_loadgen::{
-    replay::{
-        locations::Locations,
-        tap::{self, Direction, Location},
-    },
-    simulate::drive::{Rate, riders::RideTallies},
-};
 use tollgate_sys::{clock, stop::StopSignal};
 
 /// Tap counts for unknown stations and routes.
 #[derive(Default)]
-pub(super) struct UnknownLocations {
-    pub(super) by_name: BTreeMap<String, u64>,
+pub struct UnknownLocations {
+    pub by_name: BTreeMap<String, u64>,
 }
 
 impl UnknownLocations {
-    pub(super) fn taps(&self) -> u64 {
+    pub fn taps(&self) -> u64 {
         self.by_name.values().sum()
     }
 }
@@ -39,7 +39,7 @@ struct Call {
 }
 
 /// Sends the taps as calls over one connection, each when it is due.
-pub(super) struct Replayer {
+pub struct Replayer {
     pipeline: Pipeline<Direction>,
     locations: Locations,
     unknown: UnknownLocations,
@@ -61,7 +61,7 @@ const BATCH_SIZE: usize = 1024;
 const PROGRESS_EVERY: u64 = 1024;
 
 impl Replayer {
-    pub(super) fn open(
+    pub fn open(
         server: &ServerAddress,
         window: u32,
         speed: Rate,
@@ -93,7 +93,7 @@ impl Replayer {
     }
 
     /// Sends taps until the file ends or `stop` is signaled. `lines` is the total for the progress bar.
-    pub(super) fn run(&mut self, path: &Path, lines: u64, stop: &StopSignal) -> Result<()> {
+    pub fn run(&mut self, path: &Path, lines: u64, stop: &StopSignal) -> Result<()> {
         let style = ProgressStyle::with_template("replaying {bar:40} {pos}/{len} {per_sec} {eta}");
         let bar = ProgressBar::new(lines);
         bar.set_style(style.expect("the progress template should be valid"));
@@ -162,7 +162,7 @@ impl Replayer {
     }
 
     /// Waits for the outstanding responses.
-    pub(super) fn finish(self) -> (UnknownLocations, Result<(), ClientError>) {
+    pub fn finish(self) -> (UnknownLocations, Result<(), ClientError>) {
         (self.unknown, self.pipeline.finish(DRAIN_TIMEOUT))
     }
 }

@@ -1,7 +1,9 @@
 //! Selects and validates the columns of uploaded list and label files, and batches their rows.
 
-use super::api::progress_bar;
-use crate::cli::csv_reader::{self, Record, Records};
+use crate::{
+    csv_reader::{self, Record, Records},
+    output::progress_bar,
+};
 use anyhow::{Context, Result, bail, ensure};
 use csv::ByteRecord;
 use std::{
@@ -19,7 +21,7 @@ const SEPARATORS: [u8; 3] = *b",;\t";
 type Line = Vec<String>;
 
 /// The columns to select. Only these must be valid UTF-8.
-pub(super) enum Columns {
+pub enum Columns {
     First,
     /// Exactly two columns: ID and label. Files with more columns are rejected, because guessing the label
     /// column could select an amount instead.
@@ -64,10 +66,10 @@ impl Columns {
 }
 
 /// Calls `send` with batches of lines and shows a progress bar.
-pub(super) fn send_in_batches(
+pub fn send_in_batches(
     path: &Path,
     columns: &Columns,
-    mut send: impl FnMut(&[Line]) -> Result<()>,
+    send: &mut dyn FnMut(&[Line]) -> Result<()>,
 ) -> Result<()> {
     let file = File::open(path).with_context(|| format!("{} could not be read", path.display()))?;
     let (bar, mut sent) = (progress_bar(), 0);

@@ -1,5 +1,6 @@
 //! A background consumer that reads a topic from the Kafka port during a demo.
 
+use crate::simulate::drive::kafka;
 use anyhow::{Context, Result, ensure};
 use parking_lot::Mutex;
 use rdkafka::{
@@ -9,7 +10,6 @@ use rdkafka::{
     error::KafkaError,
 };
 use std::{sync::Arc, thread::JoinHandle, time::Duration};
-use tollgate_loadgen::simulate::drive::kafka;
 use tollgate_sys::{clock, stop::StopSignal};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -19,14 +19,14 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The consumer's progress.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ReadProgress {
+pub struct ReadProgress {
     /// Number of records from this run. Records from earlier runs are consumed but not counted.
-    pub(super) records: u64,
-    pub(super) last: Option<String>,
+    pub records: u64,
+    pub last: Option<String>,
 }
 
 /// A handle to the consumer thread.
-pub(super) struct TopicReader {
+pub struct TopicReader {
     read: Arc<Mutex<ReadProgress>>,
     stop: Arc<StopSignal>,
     /// Number of records to wait for at shutdown.
@@ -52,7 +52,7 @@ type Consumer = BaseConsumer<QuietContext>;
 
 impl TopicReader {
     /// Starts consuming as a member of `group`. New records are counted and passed to `on_value`.
-    pub(super) fn start(
+    pub fn start(
         kafka: &str,
         topic: &'static str,
         group: &str,
@@ -78,12 +78,12 @@ impl TopicReader {
         Ok(TopicReader { read, stop, expected, thread })
     }
 
-    pub(super) fn read(&self) -> ReadProgress {
+    pub fn read(&self) -> ReadProgress {
         self.read.lock().clone()
     }
 
     /// Waits until `expected` records are consumed or the timeout expires, then returns the final progress.
-    pub(super) fn finish(self, expected: u64) -> ReadProgress {
+    pub fn finish(self, expected: u64) -> ReadProgress {
         *self.expected.lock() = expected;
         self.stop.stop();
         if let Err(panic) = self.thread.join() {

@@ -4,6 +4,7 @@
 //! text direction. Every output function in this module escapes such characters.
 
 use anyhow::Result;
+use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
 use serde_json::{Map, Value as Json, json};
 use std::{
@@ -26,27 +27,27 @@ use tracing_subscriber::{
 use unicode_width::UnicodeWidthStr;
 
 /// Returns the name this program was invoked with, which differs for custom binaries.
-pub(super) fn program() -> String {
+pub fn program() -> String {
     std::env::args_os().next().map_or("tollgate".to_string(), |name| name.to_string_lossy().into_owned())
 }
 
 /// A failure to write to standard output.
 #[derive(Debug, thiserror::Error)]
 #[error("standard output could not be written: {0}")]
-pub(super) struct OutputError(pub(super) io::Error);
+pub struct OutputError(pub io::Error);
 
 /// Prints one or more lines, followed by a newline.
-pub(super) fn print_line(text: &str) -> Result<()> {
+pub fn print_line(text: &str) -> Result<()> {
     write_line(&escaped(text, |c| c != '\n' && is_hidden(c)))
 }
 
 /// Prints one line of JSON. Invisible characters are written as JSON escapes, which preserves the value.
-pub(super) fn print_json(value: &impl Serialize) -> Result<()> {
+pub fn print_json(value: &impl Serialize) -> Result<()> {
     write_line(&escape_json(&serde_json::to_string(value)?))
 }
 
 /// Escapes the invisible characters in one line of JSON.
-pub(super) fn escape_json(text: &str) -> String {
+pub fn escape_json(text: &str) -> String {
     let mut line = String::with_capacity(text.len());
     for c in text.chars() {
         if is_hidden(c) {
@@ -67,24 +68,24 @@ fn write_line(text: &str) -> Result<()> {
 }
 
 /// Prints an error to standard error. Continuation lines are indented so that they cannot fake a new error.
-pub(super) fn print_error(error: &str) {
+pub fn print_error(error: &str) {
     let lines: Vec<Cow<'_, str>> = error.lines().map(|line| sanitized(line.trim())).collect();
     // There is nowhere to report a failure of stderr.
     let _ = logging::Stderr.write_all(format!("error: {}\n", lines.join("\n  ")).as_bytes());
 }
 
 /// Prints the notices of a procedure to standard error.
-pub(super) fn print_notices(notices: &[String]) {
+pub fn print_notices(notices: &[String]) {
     notices.iter().for_each(|notice| eprintln!("{}", sanitized(notice)));
 }
 
 /// Prints a warning to standard error.
-pub(super) fn print_warning(warning: &str) {
+pub fn print_warning(warning: &str) {
     eprintln!("warning: {}", sanitized(warning));
 }
 
 /// Returns a formatter that escapes the fields of log lines.
-pub(super) fn log_fields() -> impl for<'w> FormatFields<'w> {
+pub fn log_fields() -> impl for<'w> FormatFields<'w> {
     let field = |out: &mut format::Writer<'_>, field: &tracing::field::Field, value: &dyn std::fmt::Debug| {
         let value = format!("{value:?}");
         match field.name() {
@@ -96,7 +97,7 @@ pub(super) fn log_fields() -> impl for<'w> FormatFields<'w> {
 }
 
 /// Escapes control and invisible characters so that an untrusted string is safe to print on one line.
-pub(super) fn sanitized(text: &str) -> Cow<'_, str> {
+pub fn sanitized(text: &str) -> Cow<'_, str> {
     escaped(text, is_hidden)
 }
 
@@ -120,8 +121,14 @@ fn is_hidden(c: char) -> bool {
         || matches!(c, '\u{e0000}'..='\u{e007f}')
 }
 
+/// Returns a progress bar that is shown only on a terminal and is cleared when dropped.
+pub fn progress_bar() -> ProgressBar {
+    let style = ProgressStyle::with_template("{bar:40} {percent:>3} %  {msg}");
+    ProgressBar::no_length().with_style(style.expect("the progress template should be valid"))
+}
+
 /// A text table with aligned columns.
-pub(super) struct Grid {
+pub struct Grid {
     headings: Vec<String>,
     right: Vec<bool>,
     rows: Vec<Vec<String>>,
@@ -129,7 +136,7 @@ pub(super) struct Grid {
 
 impl Grid {
     /// Creates an empty table. A `>` prefix on a heading right-aligns its column.
-    pub(super) fn new(headings: &[&str]) -> Grid {
+    pub fn new(headings: &[&str]) -> Grid {
         Grid {
             headings: headings
                 .iter()
@@ -140,13 +147,13 @@ impl Grid {
         }
     }
 
-    pub(super) fn row(&mut self, cells: Vec<String>) {
+    pub fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.headings.len(), "a row has one cell for each column");
         // Escape newlines so that each row stays on one line.
         self.rows.push(cells.iter().map(|cell| sanitized(cell).into_owned()).collect());
     }
 
-    pub(super) fn render(&self) -> String {
+    pub fn render(&self) -> String {
         let lines = || std::iter::once(&self.headings).chain(&self.rows);
         let width = |column: usize| lines().map(|line| line[column].width()).max().unwrap_or(0);
         let widths: Vec<usize> = (0..self.headings.len()).map(width).collect();
@@ -168,7 +175,7 @@ impl Grid {
 }
 
 /// Formats a result table in aligned columns.
-pub(super) fn table_text(table: &ResultTable) -> String {
+pub fn table_text(table: &ResultTable) -> String {
     let heading = |(position, (name, type_code)): (usize, &(String, i8))| {
         let right = text_type(table, position).is_some_and(SqlType::is_number)
             || !matches!(*type_code, code::STRING | code::TIMESTAMP | code::VARBINARY);
@@ -183,12 +190,12 @@ pub(super) fn table_text(table: &ResultTable) -> String {
 }
 
 /// Returns the type of a column whose values are in PostgreSQL's text format.
-pub(super) fn text_type(table: &ResultTable, position: usize) -> Option<SqlType> {
+pub fn text_type(table: &ResultTable, position: usize) -> Option<SqlType> {
     SqlType::postgres_named(table.text_types.get(&position)?)
 }
 
 /// Formats a value of a result column with the given type code.
-pub(super) fn cell_text(value: &Value, type_code: i8) -> String {
+pub fn cell_text(value: &Value, type_code: i8) -> String {
     boolean(value, type_code).map_or_else(|| value_text(value), |truth| truth.to_string())
 }
 
@@ -196,7 +203,7 @@ fn boolean(value: &Value, type_code: i8) -> Option<bool> {
     value.as_boolean(code::to_type(type_code)?)
 }
 
-pub(super) fn value_text(value: &Value) -> String {
+pub fn value_text(value: &Value) -> String {
     match value {
         Value::Timestamp(micros) => time_text(*micros),
         other => other.to_string(),
@@ -204,12 +211,12 @@ pub(super) fn value_text(value: &Value) -> String {
 }
 
 /// Formats Unix microseconds as an RFC 3339 timestamp in UTC, a format that `call` and `load` also accept.
-pub(super) fn time_text(timestamp_us: i64) -> String {
+pub fn time_text(timestamp_us: i64) -> String {
     format!("{}Z", timestamp::Display(timestamp_us)).replacen(' ', "T", 1)
 }
 
 /// Converts a result table to `{"columns": […], "rows": [{…}]}`.
-pub(super) fn table_json(table: &ResultTable) -> Json {
+pub fn table_json(table: &ResultTable) -> Json {
     let columns =
         table.columns.iter().map(|(name, type_code)| json!({ "name": name, "type": code::name(*type_code) }));
     let rows = table.rows.iter().map(|row| {
@@ -230,7 +237,7 @@ fn value_json(value: &Value, type_code: i8) -> Json {
 }
 
 /// Groups digits by thousands.
-pub(super) fn grouped(number: u64) -> String {
+pub fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut out = String::new();
     for (at, digit) in digits.chars().enumerate() {
@@ -243,13 +250,13 @@ pub(super) fn grouped(number: u64) -> String {
 }
 
 /// Formats a count with a noun that has a regular plural, such as "1 row" or "2 rows".
-pub(super) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
+pub fn counted(count: impl std::fmt::Display, noun: &str) -> String {
     let count = count.to_string();
     format!("{count} {noun}{}", if count == "1" { "" } else { "s" })
 }
 
 /// Formats a duration using its two largest units.
-pub(super) fn duration_text(seconds: u64) -> String {
+pub fn duration_text(seconds: u64) -> String {
     match (seconds / 86_400, seconds / 3_600 % 24, seconds / 60 % 60, seconds % 60) {
         (0, 0, 0, seconds) => format!("{seconds} s"),
         (0, 0, minutes, seconds) => format!("{minutes} min {seconds} s"),
@@ -259,7 +266,7 @@ pub(super) fn duration_text(seconds: u64) -> String {
 }
 
 /// Formats a byte count with a binary unit such as MiB.
-pub(super) fn bytes_text(bytes: u64) -> String {
+pub fn bytes_text(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["bytes", "KiB", "MiB", "GiB", "TiB"];
     let mut number = bytes as f64;
     let mut unit = 0;

@@ -1,6 +1,6 @@
 //! Maps the fields of an input file to table columns and converts their values.
 
-use crate::cli::csv_reader;
+use crate::csv_reader;
 use anyhow::{Result, anyhow, bail, ensure};
 use csv::StringRecord;
 use tollgate_client::catalog::{DeclaredField, DeclaredTable};

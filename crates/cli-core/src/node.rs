@@ -11,14 +11,14 @@ use tollgate_client::{
     http::{self, HttpClient},
 };
 
-pub(super) const URL_VARIABLE: &str = "TOLLGATE_URL";
+pub const URL_VARIABLE: &str = "TOLLGATE_URL";
 const HEALTH_PATH: &str = "/api/v1/health";
 /// Time after which an unresponsive node in a list is skipped.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The `--url` option.
 #[derive(Args, Clone, Default)]
-pub(super) struct NodeUrl {
+pub struct NodeUrl {
     // Clap does not read the variable, because it would validate it even if `--volt-address` overrides it,
     // and would echo a password in an invalid URL.
     /// URL of the node's HTTP port, or a comma-separated list for a cluster [default: `$TOLLGATE_URL`, or
@@ -31,7 +31,7 @@ pub(super) struct NodeUrl {
 
 impl NodeUrl {
     /// Returns the nodes that the option or the environment names. The list is empty if neither is set.
-    pub(super) fn named(&self) -> Result<Vec<ServerAddress>> {
+    pub fn named(&self) -> Result<Vec<ServerAddress>> {
         let (source, list) = match (&self.url, env::var_os(URL_VARIABLE)) {
             (Some(list), _) => ("--url", list.clone()),
             (None, Some(list)) if !list.is_empty() => (URL_VARIABLE, list.to_string_lossy().into_owned()),
@@ -43,7 +43,7 @@ impl NodeUrl {
     }
 
     /// Returns the HTTP address of the node. All requests of a command go to the same node.
-    pub(super) fn address(&self) -> Result<&ServerAddress> {
+    pub fn address(&self) -> Result<&ServerAddress> {
         get_or_try(&self.selected, || self.select())
     }
 
@@ -98,13 +98,12 @@ impl FromStr for PortAddress {
 
 /// The options of a command that uses the VoltDB port.
 #[derive(Args, Clone, Default)]
-pub(super) struct VoltPort {
+pub struct VoltPort {
     #[command(flatten)]
-    pub(super) url: NodeUrl,
+    pub url: NodeUrl,
     /// Address of the node's VoltDB port, if it is forwarded [default: discovered through the URL]
     #[arg(long, alias = "server", short_alias = 's', value_name = "[HOST:]PORT")]
     volt_address: Option<PortAddress>,
-    #[cfg(feature = "demo")]
     #[arg(skip)]
     verified: OnceLock<ServerAddress>,
 }
@@ -133,18 +132,18 @@ fn discover(node: &ServerAddress) -> Result<NodeDiscovery> {
 }
 
 impl VoltPort {
-    #[cfg(test)]
-    pub(super) fn at(address: ServerAddress) -> VoltPort {
+    /// Returns the options that name a VoltDB port directly.
+    pub fn at(address: ServerAddress) -> VoltPort {
         VoltPort { volt_address: Some(PortAddress::Full(address)), ..VoltPort::default() }
     }
 
     /// Returns whether either option was given.
-    pub(super) fn has_options(&self) -> bool {
+    pub fn has_options(&self) -> bool {
         self.url.url.is_some() || self.volt_address.is_some()
     }
 
     /// Returns the address if it alone names the node. It then overrides `TOLLGATE_URL`.
-    pub(super) fn direct(&self) -> Option<&ServerAddress> {
+    pub fn direct(&self) -> Option<&ServerAddress> {
         match (&self.volt_address, &self.url.url) {
             (Some(PortAddress::Full(address)), None) => Some(address),
             _ => None,
@@ -161,7 +160,7 @@ impl VoltPort {
 
     /// Returns the node's HTTP address and health. Uses the VoltDB port only if the options name it, to find
     /// the HTTP port and to verify that both belong to the same node.
-    pub(super) fn locate(&self) -> Result<(ServerAddress, Health)> {
+    pub fn locate(&self) -> Result<(ServerAddress, Health)> {
         let http = match self.direct() {
             Some(volt) => volt.with_port(http_port(&mut Connection::open(volt)?)?),
             None => self.url.address()?.clone(),
@@ -184,7 +183,7 @@ impl VoltPort {
     /// # Errors
     ///
     /// Fails if the port belongs to another database than the URL, which can happen with port forwarding.
-    pub(super) fn connect(&self) -> Result<Connection> {
+    pub fn connect(&self) -> Result<Connection> {
         if let Some(address) = self.direct() {
             return Ok(Connection::open(address)?);
         }
@@ -212,17 +211,14 @@ impl VoltPort {
         }
         Ok(connection)
     }
-}
 
-#[cfg(feature = "demo")]
-impl VoltPort {
     /// Returns the address of the VoltDB port, for commands that open several connections.
-    pub(super) fn address(&self) -> Result<&ServerAddress> {
+    pub fn address(&self) -> Result<&ServerAddress> {
         self.direct().map_or_else(|| get_or_try(&self.verified, || Ok(self.connect()?.server().clone())), Ok)
     }
 
     /// Discovers the address of the Kafka port.
-    pub(super) fn kafka_address(&self) -> Result<ServerAddress> {
+    pub fn kafka_address(&self) -> Result<ServerAddress> {
         ensure!(
             self.volt_address.is_none(),
             "with --volt-address, pass the Kafka address too: --kafka HOST:PORT"

@@ -1,0 +1,226 @@
+//! Runs backtests and exports training sets from event files, without a server.
+
+use crate::{
+    event_file::{EventFile, FileOptions},
+    output::{grouped, progress_bar, sanitized},
+};
+use anyhow::{Result, anyhow};
+use indicatif::ProgressBar;
+use std::{
+    fs::File,
+    ops::Range,
+    path::Path,
+    sync::mpsc,
+    thread,
+    time::{Duration, Instant},
+};
+use tollgate_analysis::{
+    Period, Progress, RankingOptions,
+    mapping::ColumnMapping,
+    offline::{EventLog, Location, OfflineRun, Rejection},
+    results::BacktestResult,
+    select_policy,
+    training::TrainingSet,
+};
+use tollgate_formats::columnar::{ColumnarError, DatasetWriter, Field, RowGroup};
+use tollgate_node::{security::random_secret, settings::packs};
+use tollgate_procedures::Abort;
+use tollgate_registry::{Registry, registry::check_pack};
+use tollgate_rules::{Policy, formats::tokens::TokenKey};
+use tollgate_sys::clock;
+
+/// The number of threads that the single Parquet writer can keep up with.
+const EXPORT_THREADS_MAX: usize = 4;
+
+/// A pack that was compiled without a server.
+struct OfflinePack {
+    name: String,
+    registry: Registry,
+}
+
+impl OfflinePack {
+    fn read(directory: &Path) -> Result<OfflinePack> {
+        let pack = packs::read(directory)?;
+        let (registry, _) = check_pack(&Registry::new(), &pack).map_err(|diagnostics| {
+            let errors = diagnostics.iter().filter(|it| it.is_error).map(ToString::to_string);
+            anyhow!("{} has errors:\n{}", directory.display(), Vec::from_iter(errors).join("\n"))
+        })?;
+        Ok(OfflinePack { name: pack.name, registry })
+    }
+
+    fn policy(&self, name: Option<&str>) -> Result<&Policy> {
+        Ok(select_policy(self.registry.policies(), &self.name, name)?)
+    }
+}
+
+/// A local pack and the files of events to replay.
+pub struct FileReplay<'a> {
+    pub directory: &'a Path,
+    /// The policy name and path of each event file.
+    pub files: Vec<(Option<&'a str>, &'a Path)>,
+    pub options: &'a FileOptions,
+    pub period: Period,
+}
+
+impl FileReplay<'_> {
+    /// Returns the result and the number of rejected rows.
+    pub fn backtest(&self, ranking: RankingOptions) -> Result<(BacktestResult, u64)> {
+        let pack = OfflinePack::read(self.directory)?;
+        let (mut result, rejected) = self.with_events(&pack, |run, rejected| {
+            Ok(run.backtest(ranking, &mut ProgressDisplay::new(), rejected)?)
+        })?;
+        result
+            .warnings
+            .extend((rejected > 0).then(|| format!("rejected rows, which are omitted: {rejected}")));
+        Ok((result, rejected))
+    }
+
+    /// Writes a policy's training set to `file`. Returns the number of rejected rows.
+    pub fn export(&self, policy: Option<&str>, file: File) -> Result<u64> {
+        let pack = OfflinePack::read(self.directory)?;
+        let policy = policy.or_else(|| self.files.first()?.0);
+        let set = TrainingSet::new(pack.policy(policy)?)?;
+        let fields = Vec::from_iter(set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)));
+        let mut writer = DatasetWriter::new(&fields, file)?;
+        let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
+            if let Some(parts) = run.independent_parts(&set, RowGroup::ROWS) {
+                export_parts(run, &set, &parts, &fields, &mut writer)?;
+            } else {
+                let (mut group, progress) = (RowGroup::new(&fields), &mut ProgressDisplay::new());
+                run.export(&set, progress, rejected, &mut |row| writer.push(&mut group, row).map_err(abort))?;
+                writer.write(&mut group)?;
+            }
+            Ok(run.warnings())
+        })?;
+        writer.finish(set.metadata(&warnings))?;
+        Ok(rejected)
+    }
+
+    /// Reads all event files and adds them to `files`.
+    fn read<'p>(&self, pack: &'p OfflinePack, files: &mut Vec<EventFile>) -> Result<EventLog<'p>> {
+        let (policies, catalog) = (pack.registry.policies(), pack.registry.catalog());
+        let key = TokenKey::new(random_secret().as_bytes())?;
+        let (mut log, mut buffer) = (EventLog::new(), Vec::new());
+        for (number, &(policy, path)) in (0..).zip(&self.files) {
+            let (policy, mut file) = (pack.policy(policy)?, EventFile::open(path, self.options)?);
+            if files.iter().any(|other| other.rejects.path() == file.rejects.path()) {
+                file.number_rejects(number + 1);
+            }
+            let file = files.push_mut(file);
+            let mapping =
+                ColumnMapping::new(policy, policies, catalog, &file.data.headers, &self.options.overrides())
+                    .map_err(|error| anyhow!("{}: {error}", path.display()))?;
+            mapping
+                .warnings
+                .iter()
+                .for_each(|it| eprintln!("warning: {}: {}", path.display(), sanitized(it)));
+            while file.advance()? {
+                let line = file.data.line();
+                match mapping.read(policy, Some(&key), file.rows, |column| file.data.cell(column), buffer) {
+                    Ok(event) => {
+                        log.add(policy, &event, Location { file: number, line: line.try_into()? });
+                        buffer = event.values;
+                    }
+                    Err(reason) => {
+                        file.rejects.add(line, &reason.to_string(), file.data.record());
+                        buffer = Vec::new();
+                    }
+                }
+            }
+        }
+        Ok(log)
+    }
+
+    /// Calls `work` with the events of the files. Returns its result and the number of rejected rows, which
+    /// are reported even if it fails.
+    fn with_events<T>(
+        &self,
+        pack: &OfflinePack,
+        work: impl FnOnce(&OfflineRun<'_>, &mut Vec<Rejection>) -> Result<T>,
+    ) -> Result<(T, u64)> {
+        let (policies, catalog) = (pack.registry.policies(), pack.registry.catalog());
+        let mut files = Vec::new();
+        let mut rejected = Vec::new();
+        let result = self.read(pack, &mut files).and_then(|log| {
+            let run = OfflineRun::new(log, policies, catalog, &self.period, &in_parallel, &mut rejected)?;
+            work(&run, &mut rejected)
+        });
+        for (Location { file, line }, reason) in rejected {
+            files[file as usize].rejects.add(line.into(), &reason, &csv::StringRecord::new());
+        }
+        let rejected = files.iter_mut().map(EventFile::finish).sum::<Result<u64>>()?;
+        Ok((result?, rejected))
+    }
+}
+
+fn in_parallel(count: usize, task: &(dyn Fn(usize) + Sync)) {
+    thread::scope(|scope| (0..count).for_each(|number| drop(scope.spawn(move || task(number)))));
+}
+
+fn abort(error: ColumnarError) -> Abort {
+    Abort::user(error.to_string())
+}
+
+/// Evaluates the parts on several threads, which take turns, and writes them in order.
+fn export_parts(
+    run: &OfflineRun<'_>,
+    set: &TrainingSet<'_>,
+    parts: &[Range<usize>],
+    fields: &[Field],
+    writer: &mut DatasetWriter<File>,
+) -> Result<()> {
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(EXPORT_THREADS_MAX);
+    let evaluate = &|part: &Range<usize>| {
+        let mut group = RowGroup::new(fields);
+        run.export_part(set, part.clone(), &mut |row| group.push(row).map_err(abort)).map(|()| group)
+    };
+    thread::scope(|scope| {
+        let results = Vec::from_iter((0..threads).map(|first| {
+            let (sender, receiver) = mpsc::sync_channel(1);
+            let mut own = parts.iter().skip(first).step_by(threads);
+            scope.spawn(move || own.all(|part| sender.send(evaluate(part)).is_ok()));
+            receiver
+        }));
+        let mut progress = ProgressDisplay::new();
+        progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
+        for (part, result) in parts.iter().zip(results.iter().cycle()) {
+            writer.write(&mut result.recv()??)?;
+            progress.advance(part.len() as u64)?;
+        }
+        Ok(())
+    })
+}
+
+/// A progress bar on a terminal, and otherwise a periodic line on standard error.
+struct ProgressDisplay {
+    bar: ProgressBar,
+    /// The steps that the bar does not show yet.
+    pending: u64,
+    last_line: Instant,
+}
+
+impl ProgressDisplay {
+    fn new() -> ProgressDisplay {
+        ProgressDisplay { bar: progress_bar(), pending: 0, last_line: clock::now() }
+    }
+}
+
+impl Progress for ProgressDisplay {
+    fn begin(&mut self, phase: &'static str, steps: Option<u64>) {
+        self.bar.set_message(phase);
+        self.bar.set_length(steps.unwrap_or(0));
+    }
+
+    fn advance(&mut self, steps: u64) -> Result<(), Abort> {
+        self.pending += steps;
+        if self.pending >= 1024 {
+            self.bar.inc(std::mem::take(&mut self.pending));
+            if self.bar.is_hidden() && self.last_line.elapsed() >= Duration::from_secs(10) {
+                self.last_line = clock::now();
+                let [done, all] = [self.bar.position(), self.bar.length().unwrap_or(0)].map(grouped);
+                eprintln!("{done} of {all} events evaluated");
+            }
+        }
+        Ok(())
+    }
+}
