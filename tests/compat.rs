@@ -1,5 +1,6 @@
 //! Compatibility tests: third-party clients and services, the browser, and packaging.
-//! `cargo xtask compat [FILTER]` installs what they require and runs them with `--features full`.
+//! `cargo xtask compat [FILTER]` installs what they require and runs them. The slowest are marked
+//! `#[ignore]`, and run by `cargo xtask nightly [FILTER]`.
 
 #![allow(clippy::unwrap_used, reason = "a panic fails the test")]
 

@@ -9,6 +9,7 @@ const ARGUMENTS: &str = "demo --volt-port 0 --http-port 0 --kafka-port 0 --cards
 
 /// The export creates its topics and delivers the rows of two consecutive runs.
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn demo_exports_streams_to_kafka() {
     let broker = KafkaBroker::start();
     let directory = tempfile::tempdir().unwrap();

@@ -28,11 +28,13 @@ fn version_13() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn version_11() {
     run_all(tools::JAVA_CLIENT_VERSIONS[1]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn client_discovers_nodes_and_survives_rolling_restart() {
     let sources = tools::java_sources("tests/java/cluster");
     let java = Java::compile(tools::JAVA_CLIENT_VERSIONS[0], &sources);

@@ -128,22 +128,26 @@ fn confluent_kafka() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn kafka_python_2_0() {
     // This version has no idempotent producer.
     check(&python("kafka-python-2.0"), "compressions,group,seek,admin", &[]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn kafka_python_2_3() {
     check(&python("kafka-python-2.3"), ALL_SCENARIOS, &[]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn kafka_python_3() {
     check(&python("kafka-python-3.0"), ALL_SCENARIOS, &[]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn aiokafka() {
     check(&python("aiokafka"), ALL_SCENARIOS, &[]);
 }
@@ -164,11 +168,13 @@ fn java(version: &str) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn java_2_3() {
     java(tools::kafka::JAVA_VERSIONS[0]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn java_3_9() {
     java(tools::kafka::JAVA_VERSIONS[1]);
 }
@@ -179,16 +185,19 @@ fn java_4() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn franz_go() {
     check(&|| tools::kafka::go("franz"), ALL_SCENARIOS, &[]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn sarama() {
     check(&|| tools::kafka::go("sarama"), ALL_SCENARIOS, &[]);
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn sarama_with_newest_protocol() {
     check(&|| tools::kafka::go("sarama"), ALL_SCENARIOS, &["--newest"]);
 }

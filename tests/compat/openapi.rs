@@ -63,6 +63,7 @@ fn document_is_valid_and_matches_real_responses() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn generated_python_client_makes_decisions() {
     let project = Project::new(&["payments", "bank"]);
     let generate =
@@ -72,6 +73,7 @@ fn generated_python_client_makes_decisions() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn generated_typescript_client_makes_decisions() {
     let project = Project::new(&["payments", "bank"]);
     let (modules, directory) =

@@ -22,6 +22,7 @@ fn curl_gets_a_secure_cookie_over_tls_1_2() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn librdkafka_logs_in_with_a_client_certificate() {
     let authority = Authority::new();
     let config = format!("client_ca = {:?}\nclient_certificates = 'required'\n", authority.file());

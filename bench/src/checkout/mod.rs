@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires Redis and PostgreSQL; run by `cargo xtask compat`"]
+    #[ignore = "requires Redis and PostgreSQL; run by `cargo xtask nightly`"]
     fn peers_match_reference() {
         let checkouts = Workload::new(1).take(&workload::VERIFIED, 2_500);
         for kind in [Kind::Redis, Kind::Postgres] {

@@ -242,7 +242,7 @@ mod tests {
     use crate::verify;
 
     #[test]
-    #[ignore = "requires PostgreSQL; run by `cargo xtask compat`"]
+    #[ignore = "requires PostgreSQL; run by `cargo xtask nightly`"]
     fn function_matches_reference() {
         let population = Population { cards: 600 };
         let mut postgres = Postgres::start().unwrap();

@@ -184,13 +184,13 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires Redis; run by `cargo xtask compat`"]
+    #[ignore = "requires Redis; run by `cargo xtask nightly`"]
     fn packed_form_matches_reference() {
         check(Form::Packed, Persistence::Off);
     }
 
     #[test]
-    #[ignore = "requires Redis; run by `cargo xtask compat`"]
+    #[ignore = "requires Redis; run by `cargo xtask nightly`"]
     fn plain_form_matches_reference() {
         check(Form::Plain, Persistence::EverySecond);
     }

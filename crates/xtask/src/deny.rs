@@ -2,10 +2,9 @@
 
 use crate::{
     steps::{Steps, Workspace, run_recorded},
-    tools_packages::install_from_conda,
+    tools_packages::conda_program,
 };
 use anyhow::Result;
-use std::process::Command;
 
 /// The checks whose results depend only on the source tree. The remaining check, `advisories`, downloads the
 /// RustSec database.
@@ -17,9 +16,7 @@ pub(crate) fn run(steps: &mut Steps<'_>, checks: &[&str]) {
 }
 
 fn check(workspace: &Workspace, checks: &[&str]) -> Result<()> {
-    install_from_conda(workspace, "cargo-deny", "cargo-deny", "cargo-deny --version")?;
-    let downloaded = workspace.tools().join("cargo-deny/environment/bin/cargo-deny");
-    let mut command = Command::new(if downloaded.exists() { downloaded } else { "cargo-deny".into() });
-    command.args(["--locked", "check"]).args(checks).current_dir(&workspace.root);
+    let mut command = conda_program(workspace, "cargo-deny")?;
+    command.args(["--locked", "check"]).args(checks);
     run_recorded(command)
 }

@@ -1,27 +1,31 @@
 //! Developer commands: checks, compatibility tests and releases. `cargo xtask help` lists them.
 
-mod cargo_test;
+mod checks;
 mod console;
 mod deny;
 mod librdkafka;
 mod package;
 mod release;
 mod steps;
+mod suites;
 mod tools;
 mod tools_kafka;
 mod tools_packages;
 
 use std::process::ExitCode;
 use steps::{FULL, Steps, Workspace};
+use suites::Tier;
 
 const USAGE: &str = "\
 usage: cargo xtask COMMAND
 
-  check              check formatting, and run Clippy, rustdoc, tidy and the unit tests
+  check              check formatting, workflows and dependencies, and run Clippy, rustdoc and tidy
+  test               run `cargo test --workspace`
   compat [FILTER]    install third-party clients and tools, then run the compatibility tests
-  ci                 run check, deny (without advisories), `cargo test --workspace` and compat
+  ci                 run check, test and compat
+  nightly [FILTER]   run every test with more seeds and rows, including the slow third-party suites
   deny               check the dependencies for advisories, licenses and bans (deny.toml)
-  tools              install the tools for compat without running tests
+  tools              install the tools for compat and nightly without running tests
   vendor-console     rebuild the console's third-party bundles from their pinned versions (requires npm)
   format-console     format the console's JavaScript and CSS with Prettier (requires npm)
   librdkafka ADDRESS [NUMBER…]
@@ -32,14 +36,6 @@ usage: cargo xtask COMMAND
                      package an existing server binary: archive, .deb, image, chart, SBOM and SHA256SUMS
 ";
 
-/// The name of a step and its Cargo arguments.
-type Check = (&'static str, &'static [&'static str]);
-
-const FORMATTING: Check = ("formatting", &["fmt", "--all", "--check"]);
-const LINTS: Check = ("lints", &["clippy", "--workspace", "--all-targets", "--", "-D", "warnings"]);
-/// This also type-checks the libraries without the optional features, which test builds always enable.
-const API_DOCUMENTATION: Check = ("API documentation", &["doc", "--workspace", "--no-deps", "--keep-going"]);
-
 fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     let command = arguments.next().unwrap_or_default();
@@ -47,20 +43,18 @@ fn main() -> ExitCode {
     let workspace = Workspace::find();
     let mut steps = Steps::new(&workspace);
     match command.as_str() {
-        "check" => {
-            for (name, arguments) in [FORMATTING, LINTS, API_DOCUMENTATION] {
-                steps.cargo(name, arguments);
-            }
-            cargo_test::run(&mut steps, "tidy and unit tests", &["--lib", "--bins"]);
-        }
+        "check" => checks::run(&mut steps),
+        "test" => suites::workspace(&mut steps),
         "compat" => {
-            tools::install(&mut steps);
-            if compat(&mut steps, &arguments) && arguments.is_empty() {
-                librdkafka::run_on_own_server(&mut steps);
-            }
+            tools::install(&mut steps, Tier::Regular);
+            suites::compat(&mut steps, &arguments);
+        }
+        "nightly" => {
+            tools::install(&mut steps, Tier::Nightly);
+            suites::nightly(&mut steps, &arguments);
         }
         "deny" => deny::run(&mut steps, &[]),
-        "tools" => tools::install(&mut steps),
+        "tools" => tools::install(&mut steps, Tier::Nightly),
         "vendor-console" => steps.step("console bundles", |workspace, _| console::vendor(workspace)),
         "format-console" => steps.step("console formatting", |workspace, _| console::format(workspace)),
         "librdkafka" => librdkafka::run(&mut steps, &arguments),
@@ -100,46 +94,18 @@ fn main() -> ExitCode {
     steps.summary()
 }
 
-/// Runs every tier. Downloads and tests often wait, so compilation overlaps with them.
+/// Runs what every change must pass. Downloads and tests often wait, so compilation overlaps with them.
 fn ci(steps: &mut Steps<'_>) {
-    let when_idle =
-        |(name, arguments): Check| move |steps: &mut Steps<'_>| steps.cargo_when_idle(name, arguments);
-    steps.cargo(FORMATTING.0, FORMATTING.1);
-    tools::install_during(steps, |steps| {
+    checks::run_without_compiling(steps);
+    tools::install_during(steps, Tier::Regular, |steps| {
         steps.cargo("building the tests", &["test", "--workspace", "--no-run"]);
+        suites::build_compat(steps);
     });
-    deny::run(steps, &deny::REPRODUCIBLE_CHECKS);
-    // This includes the tests of `check`.
-    steps.concurrently(when_idle(LINTS), |steps| cargo_test::run(steps, "workspace tests", &[]));
-    if compat(steps, &[]) {
-        // Several of librdkafka's tests assert latencies, so they must not compete with ours for CPU.
-        steps.concurrently(when_idle(API_DOCUMENTATION), librdkafka::run_on_own_server);
-    }
-}
 
-/// Runs the tests that are marked `#[ignore]` because they require a third-party program or a dataset. They
-/// use the default features, and so share their build with `cargo test --workspace`.
-fn ignored_tests(steps: &mut Steps<'_>) {
-    let mut arguments = vec!["--tests", "--", "--ignored"];
-    if std::env::var_os("TOLLGATE_DATASETS").is_none() {
-        println!("==> TOLLGATE_DATASETS is not set: skipping the tests on external datasets");
-        arguments.push("--skip=_dataset_");
-    }
-    cargo_test::run(steps, "comparisons with third-party implementations", &arguments);
-}
-
-/// Runs our compatibility tests or, with a filter, the matching tests of the `compat` target. Returns whether
-/// they could be built.
-fn compat(steps: &mut Steps<'_>, filter: &[String]) -> bool {
-    if filter.is_empty() {
-        ignored_tests(steps);
-    }
-    let mut arguments = vec![FULL, "--test=compat"];
-    let build = ["build", "--workspace", "--example=every_type", "--example=own_procedure"];
-    if !steps.cargo("building the compatibility tests", &[&build[..], &arguments].concat()) {
-        return false;
-    }
-    arguments.extend(filter.iter().map(String::as_str));
-    cargo_test::run(steps, "compatibility tests", &arguments);
-    true
+    steps.concurrently(|steps| steps.cargo_when_idle("lints", checks::CLIPPY), suites::workspace);
+    suites::compare_evaluators(steps);
+    steps.concurrently(
+        |steps| steps.cargo_when_idle("API documentation", checks::RUSTDOC),
+        |steps| suites::run_compat(steps, &[]),
+    );
 }

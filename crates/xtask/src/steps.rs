@@ -6,6 +6,7 @@ use std::{
     io::{BufRead as _, BufReader},
     path::{Path, PathBuf},
     process::{Command, ExitCode, Stdio},
+    time::Instant,
 };
 
 /// The Cargo option that enables every optional feature of the server.
@@ -50,12 +51,16 @@ impl<'a> Steps<'a> {
 
     /// Prints a step's name and runs it. `work` can report failures by pushing messages or returning an
     /// error.
+    #[allow(clippy::disallowed_methods, reason = "the duration is only printed")]
     pub(crate) fn step(&mut self, name: &str, work: impl FnOnce(&Workspace, &mut Vec<String>) -> Result<()>) {
         println!("==> {name}");
+        let started = Instant::now();
         let mut failures = Vec::new();
         if let Err(error) = work(self.workspace, &mut failures) {
             failures.push(format!("{error:#}"));
         }
+        println!("==> {name} took {} s", started.elapsed().as_secs());
+
         self.done += 1;
         for failure in failures {
             eprintln!("==> {name}: {}", failure.lines().next().unwrap_or_default());

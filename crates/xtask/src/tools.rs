@@ -4,6 +4,7 @@
 
 use crate::{
     steps::{Steps, Workspace, run_checked},
+    suites::Tier,
     tools_kafka, tools_packages,
 };
 use anyhow::{Context as _, Result, bail};
@@ -66,18 +67,18 @@ const OPENAPI: [&str; 2] = ["openapi-python-client==0.29.1", "openapi-spec-valid
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 2] = ["13.2.2", "11.4.2"];
 
 /// Installs the missing tools. If an installation fails, only the tests that need that tool fail.
-pub(crate) fn install(steps: &mut Steps<'_>) {
-    install_during(steps, |_| {});
+pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
+    install_during(steps, tier, |_| {});
 }
 
 /// Installs the missing tools and runs `work` during the downloads, which leave the CPU idle. Debian packages
 /// are installed first because the build needs some of them.
-pub(crate) fn install_during(steps: &mut Steps<'_>, work: impl FnOnce(&mut Steps<'_>)) {
+pub(crate) fn install_during(steps: &mut Steps<'_>, tier: Tier, work: impl FnOnce(&mut Steps<'_>)) {
     steps.step("Debian packages that the tests need", |_, _| install_programs());
-    steps.concurrently(download, work);
+    steps.concurrently(|steps| download(steps, tier), work);
 }
 
-fn download(steps: &mut Steps<'_>) {
+fn download(steps: &mut Steps<'_>, tier: Tier) {
     steps
         .step("VoltDB's Python client", |workspace, _| install_python(workspace, "python", &[PYTHON_CLIENT]));
     steps.step("S3 server and trace collector", |workspace, _| {
@@ -102,8 +103,8 @@ fn download(steps: &mut Steps<'_>) {
         tools_kafka::install_javascript(workspace, "tests/openapi", "openapi-js")
     });
     steps.step("CEL's conformance tests", |workspace, _| install_conformance_tests(workspace));
-    tools_kafka::install(steps);
-    tools_packages::install(steps);
+    tools_kafka::install(steps, tier);
+    tools_packages::install(steps, tier);
 }
 
 /// Converts the CEL conformance suite to the JSON file that the tests read.

@@ -3,6 +3,7 @@
 
 use crate::{
     steps::{Steps, Workspace, run_checked},
+    suites::Tier,
     tools::{Program, install_once, install_python},
 };
 use anyhow::{Context as _, Result};
@@ -40,9 +41,14 @@ const PYTHON_CLIENTS: [(&str, &[&str]); 6] = [
 /// protocol versions), and the latest.
 pub(crate) const JAVA_CLIENT_VERSIONS: [&str; 3] = ["2.3.0", "3.9.0", "4.4.0"];
 
+/// The Python clients and the Java client version that the regular tests use.
+const REGULAR_CLIENTS: [&str; 3] = ["confluent-kafka", "faust-streaming", JAVA_CLIENT_VERSIONS[2]];
+
 /// Installs the clients and the broker. The `tools` module installs `PROGRAMS`.
-pub(crate) fn install(steps: &mut Steps<'_>) {
-    for (name, packages) in PYTHON_CLIENTS {
+pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
+    let is_needed = |client: &str| tier == Tier::Nightly || REGULAR_CLIENTS.contains(&client);
+
+    for (name, packages) in PYTHON_CLIENTS.into_iter().filter(|(name, _)| is_needed(name)) {
         steps.step(&format!("Kafka client {name} for Python"), |workspace, _| {
             install_python(workspace, &format!("kafka-python/{name}"), packages)
         });
@@ -50,12 +56,14 @@ pub(crate) fn install(steps: &mut Steps<'_>) {
     steps.step("Kafka client KafkaJS", |workspace, _| {
         install_javascript(workspace, "tests/kafka/js", "kafka-js")
     });
-    for version in JAVA_CLIENT_VERSIONS {
+    for version in JAVA_CLIENT_VERSIONS.into_iter().filter(|version| is_needed(version)) {
         steps.step(&format!("Kafka client {version} for Java"), |workspace, _| {
             install_jars(workspace, "tests/kafka/java", &format!("kafka-java/{version}"), Some(version))
         });
     }
-    steps.step("Kafka clients for Go", |workspace, _| build_go_clients(workspace));
+    if tier == Tier::Nightly {
+        steps.step("Kafka clients for Go", |workspace, _| build_go_clients(workspace));
+    }
     steps.step("Apache Kafka's broker", |workspace, _| {
         install_jars(workspace, "tests/kafka/broker", "kafka-broker", None)
     });

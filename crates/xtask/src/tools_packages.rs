@@ -3,6 +3,7 @@
 
 use crate::{
     steps::{Steps, Workspace, run_checked},
+    suites::Tier,
     tools::{Program, apt_get, install_once, install_python, pip, probe_succeeds},
 };
 use anyhow::{Result, ensure};
@@ -20,17 +21,20 @@ const HELM: &str = "kubernetes-helm=4";
 const KUBERNETES_SCHEMAS: &str = "kubernetes-validate==1.37.0";
 const SCHEMA_READERS: [&str; 2] = ["jsonschema", "PyYAML"];
 
-pub(crate) fn install(steps: &mut Steps<'_>) {
+pub(crate) fn install(steps: &mut Steps<'_>, tier: Tier) {
     steps.step("Prometheus", |workspace, _| install_prometheus(workspace));
-    steps.step("Helm", |workspace, _| {
-        install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
-    });
     steps
         .step("mdBook", |workspace, _| install_from_conda(workspace, "mdbook", "mdbook", "mdbook --version"));
-    steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
-    steps.step("CycloneDX validator", |workspace, _| {
-        install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
-    });
+
+    if tier == Tier::Nightly {
+        steps.step("Helm", |workspace, _| {
+            install_from_conda(workspace, "helm", HELM, "helm version --short | grep ^v4")
+        });
+        steps.step("Kubernetes' schemas", |workspace, _| install_schemas(workspace));
+        steps.step("CycloneDX validator", |workspace, _| {
+            install_python(workspace, "cyclonedx", &["cyclonedx-python-lib", "jsonschema"])
+        });
+    }
 }
 
 /// Unpacks the Debian package, because installing it would start a Prometheus server.
@@ -60,13 +64,18 @@ fn unpack(package: &str, directory: &Path) -> Result<()> {
     Ok(())
 }
 
+/// Returns a command that runs a program in the workspace's root, installing it from conda-forge if needed.
+pub(crate) fn conda_program(workspace: &Workspace, name: &str) -> Result<Command> {
+    install_from_conda(workspace, name, name, &format!("{name} --version"))?;
+
+    let downloaded = workspace.tools().join(name).join("environment/bin").join(name);
+    let mut command = Command::new(if downloaded.exists() { downloaded } else { name.into() });
+    command.current_dir(&workspace.root);
+    Ok(command)
+}
+
 /// Installs a program that Debian lacks from conda-forge, unless the shell command `probe` succeeds.
-pub(crate) fn install_from_conda(
-    workspace: &Workspace,
-    name: &str,
-    package: &str,
-    probe: &str,
-) -> Result<()> {
+fn install_from_conda(workspace: &Workspace, name: &str, package: &str, probe: &str) -> Result<()> {
     if probe_succeeds(&["sh", "-c", probe]) {
         return Ok(());
     }

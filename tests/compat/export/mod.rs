@@ -160,6 +160,7 @@ fn exactly_once_survives_crashes() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn at_least_once_has_no_gaps_after_crashes() {
     let (broker, mut server) = run_with_crashes("at_least_once", ROUNDS);
     let exported = read_topic(&broker, TOPIC, "read_uncommitted");
@@ -181,6 +182,7 @@ fn at_least_once_has_no_gaps_after_crashes() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn missing_progress_on_target_requires_reset() {
     let broker = KafkaBroker::start();
     let mut server = start(&broker, "at_least_once");
@@ -252,16 +254,19 @@ fn check_oversized_rows(mode: &str) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn rejected_rows_do_not_block_at_least_once_export() {
     check_oversized_rows("at_least_once");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn rejected_rows_do_not_block_exactly_once_export() {
     check_oversized_rows("exactly_once");
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn fenced_exporter_stops() {
     let broker = KafkaBroker::start();
     let server = start(&broker, "exactly_once");
@@ -289,6 +294,7 @@ fn fenced_exporter_stops() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn exactly_once_survives_failovers() {
     let broker = KafkaBroker::start();
     let mut cluster = Cluster::start(&settings(&broker, "exactly_once"));

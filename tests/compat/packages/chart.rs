@@ -259,6 +259,7 @@ fn replace(pod: &mut Pod, service: &Service, old: &Release, new: &Release) {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn rolling_upgrade_under_load_loses_no_calls() {
     let old = Release::render(&["drainSeconds=1", "extraConfig=compiled_schemas = true"]);
     let new = Release::render(&["extraConfig=limits.connections = 77"]);
@@ -306,6 +307,7 @@ fn rolling_upgrade_under_load_loses_no_calls() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn options_render_and_unknown_option_is_rejected() {
     let values = [
         "replicas=5,users.secretName=own-users,tls.secretName=own-tls,tls.peersSecretName=own-peers",

@@ -68,6 +68,7 @@ impl System {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn data_survives_upgrade_and_purge() {
     if !can_chroot() {
         return;
@@ -116,6 +117,7 @@ fn data_survives_upgrade_and_purge() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn systemd_unit_is_valid_and_hardened() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("tollgate.service");

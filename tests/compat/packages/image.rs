@@ -29,6 +29,7 @@ fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn image_contains_only_the_server_and_runs_as_non_root() {
     let directory = tempfile::tempdir().unwrap();
     let (layout, root) = (directory.path().join("layout"), directory.path().join("root"));

@@ -102,6 +102,7 @@ fn tap(server: &Server, day: i64) -> String {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn checksums_match_and_archive_is_complete() {
     let checked =
         programs::run(Command::new("sha256sum").args(["--check", "SHA256SUMS"]).current_dir(&*RELEASE));
@@ -120,6 +121,7 @@ fn checksums_match_and_archive_is_complete() {
 }
 
 #[test]
+#[ignore = "run by `cargo xtask nightly`"]
 fn sbom_is_valid_and_lists_only_linked_crates() {
     const VALIDATE: &str = "\
 import sys

@@ -107,7 +107,7 @@ mod tests {
     use crate::{load::tally::Counts, transit::reference::ReferenceModel};
 
     #[test]
-    #[ignore = "requires Java; run by `cargo xtask compat`"]
+    #[ignore = "requires Java; run by `cargo xtask nightly`"]
     fn aeron_matches_reference_before_and_after_warm_up() {
         let population = Population { cards: 100 };
         let plan = Plan {

@@ -119,13 +119,13 @@ mod tests {
     }
 
     #[test]
-    #[ignore = "requires Java; run by `cargo xtask compat`"]
+    #[ignore = "requires Java; run by `cargo xtask nightly`"]
     fn drools_matches_reference() {
         assert_matches_reference(&drools::Drools::start().unwrap(), &[Workload::Rules(9)]);
     }
 
     #[test]
-    #[ignore = "requires Java; run by `cargo xtask compat`"]
+    #[ignore = "requires Java; run by `cargo xtask nightly`"]
     fn esper_matches_reference() {
         let workloads = [Workload::Windows, Workload::Rules(9), Workload::Decisions(9)];
         assert_matches_reference(&esper::Esper::start().unwrap(), &workloads);

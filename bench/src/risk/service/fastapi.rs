@@ -109,7 +109,7 @@ mod tests {
     };
 
     #[test]
-    #[ignore = "requires Python, Redis and PostgreSQL; run by `cargo xtask compat`"]
+    #[ignore = "requires Python, Redis and PostgreSQL; run by `cargo xtask nightly`"]
     fn service_matches_reference() {
         let service = FastApi::start().unwrap();
         let mut connections = connect(service.address(), 4).unwrap();
