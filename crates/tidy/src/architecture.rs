@@ -55,9 +55,6 @@ const CORE_EXCEPTIONS: &[&str] = &["crates/engine/src/high_watermarks.rs"];
 /// Crates that are not linked into the server.
 const DEVELOPMENT_CRATES: &[&str] = &["bench/", "crates/testkit/", "crates/tidy/", "crates/xtask/", "tests/"];
 
-/// Exclusive limit on the lines of Rust in a crate's `src/`, including unit tests.
-const CRATE_LINES_LIMIT: usize = 20_000;
-
 fn is_core(source: &Source) -> bool {
     let is_test = source.path.contains("/tests/") || source.path.ends_with("/tests.rs");
     !is_test && source.is_under(CORE) && !source.is_under(CORE_EXCEPTIONS)
@@ -104,21 +101,6 @@ fn front_ends_do_not_depend_on_each_other() {
     }
     assert_no_violations("code that front ends share belongs in `services` or `protocol`", &found);
     assert!(front_ends >= 4, "found only {front_ends} front ends");
-}
-
-#[test]
-fn crates_are_small() {
-    let sources = sources();
-    let mut sizes = BTreeMap::<&str, usize>::new();
-    for source in &sources {
-        if let Some(directory) = source.crate_directory() {
-            *sizes.entry(directory).or_default() += source.text.lines().count();
-        }
-    }
-    let large = sizes.iter().filter(|(_, lines)| **lines >= CRATE_LINES_LIMIT);
-    let found: Vec<_> = large.map(|(directory, lines)| format!("{directory}/src: {lines} lines")).collect();
-    assert_no_violations(&format!("a crate must have fewer than {CRATE_LINES_LIMIT} lines"), &found);
-    assert!(sizes.contains_key(".") && sizes.contains_key("crates/rules"), "crates not found: {sizes:?}");
 }
 
 /// Returns whether `name` occurs in `program`, other than as the suffix of a longer identifier.

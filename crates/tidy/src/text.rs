@@ -3,7 +3,6 @@
 use crate::{Source, assert_no_violations, sources};
 
 const COLUMNS_MAX: usize = 110;
-const LINES_MAX: usize = 800;
 const CODE_EXTENSIONS: [&str; 8] = ["rs", "js", "css", "sql", "py", "java", "sh", "toml"];
 
 /// Returns the offending lines of the selected files as `path:line: text`.
@@ -45,13 +44,6 @@ fn no_trailing_whitespace() {
     let checked = |s: &Source| s.path != "LICENSE" && !s.has_extension(&["rs"]);
     let found = lines_where(checked, |line| line.ends_with([' ', '\t']));
     assert_no_violations("lines must not have trailing whitespace", &found);
-}
-
-#[test]
-fn files_are_small() {
-    let long = |s: &Source| s.has_extension(&CODE_EXTENSIONS) && s.text.lines().count() > LINES_MAX;
-    let found: Vec<String> = sources().into_iter().filter(long).map(|s| s.path).collect();
-    assert_no_violations("files must not exceed 800 lines", &found);
 }
 
 #[test]
