@@ -99,10 +99,8 @@ pub(crate) fn run(data: &Path, options: &Options) -> anyhow::Result<Vec<Run>> {
 fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> anyhow::Result<Run> {
     let node = Tollgate::start(options, "sync", Purpose::State)?;
     let temporary = tempfile::tempdir()?;
-    let (tuned, pack) = (
-        pack(temporary.path(), "cards_tuned", "14d")?,
-        pack(temporary.path(), "cards", &expected.known_within)?,
-    );
+    let tuned = pack(temporary.path(), "cards_tuned", "14d")?;
+    let pack = pack(temporary.path(), "cards", &expected.known_within)?;
     node.deploy(&pack)?;
     node.rules(&["shadow"], &pack)?;
     let labels_after_us = duration::parse_us(&expected.labels_after)?;
@@ -112,7 +110,8 @@ fn run_one(payments: &[Payment], expected: &RuleResults, options: &Options) -> a
     bar.set_message(expected.labels_after.clone());
 
     let mut caller = Caller::new(node.connect()?, payments);
-    let (start_ns, mut labeled) = (clock::now_ns(), 0);
+    let start_ns = clock::now_ns();
+    let mut labeled = 0;
     for (number, payment) in payments.iter().enumerate() {
         while payments[labeled].at_us <= payment.at_us - labels_after_us {
             caller.label(labeled)?;
@@ -242,7 +241,8 @@ impl<'a> Caller<'a> {
             if let Some((used, number, response)) = any_reply(&self.input[at..])? {
                 let response = response.map_err(anyhow::Error::msg)?;
                 count(response, self.payments[number as usize].is_fraud, &mut self.counts);
-                (at, in_flight) = (at + used, in_flight - 1);
+                at = at + used;
+                in_flight = in_flight - 1;
                 continue;
             }
             let mut bytes = [0; 64 << 10];

@@ -325,7 +325,8 @@ pub(crate) struct RiskArgs {
 
 impl RiskArgs {
     pub(crate) fn plan(&self) -> risk::Plan {
-        let (seconds, seed) = (self.seconds, self.seed);
+        let seconds = self.seconds;
+        let seed = self.seed;
         risk::Plan {
             contenders: self.contenders.clone(),
             options: self.tollgate.options(),

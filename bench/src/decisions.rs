@@ -81,7 +81,8 @@ fn store_with_blocklist(registry: &Registry) -> anyhow::Result<Store> {
     let mut store = Store::new(registry.catalog().clone());
     let lists = registry.catalog().find("TOLLGATE_LISTS").context("table TOLLGATE_LISTS not found")?;
     for user in (0..10_000).step_by(100) {
-        let (entry, at) = (Value::Varchar(user.to_string()), Value::Timestamp(START_US));
+        let entry = Value::Varchar(user.to_string());
+        let at = Value::Timestamp(START_US);
         let row = ["blocked".into(), entry, Value::Null, Value::Null, Value::Null, at];
         dynamic::insert(&mut store, lists, &row, START_US)?;
     }

@@ -55,7 +55,8 @@ pub(crate) fn settle() -> std::io::Result<()> {
 pub(crate) fn watch_disk<T>(work: impl FnOnce() -> T) -> std::io::Result<(T, f64)> {
     let (working, end) = mpsc::channel::<Infallible>();
     let watcher = std::thread::spawn(move || {
-        let (file, mut slowest_ns) = (tempfile::tempfile()?, 0);
+        let file = tempfile::tempfile()?;
+        let mut slowest_ns = 0;
         while end.try_recv() == Err(TryRecvError::Empty) {
             slowest_ns = slowest_ns.max(sync_ns(&file)?);
         }

@@ -71,7 +71,8 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
             report::recovery(samples, &node::recovery::run(&args.history(), &args.tollgate.options())?)
         }
         Command::Backup(args) => {
-            let (history, options) = (args.node.history(), args.node.tollgate.options());
+            let history = args.node.history();
+            let options = args.node.tollgate.options();
             report::backup(samples, &node::backup::run(&history, &args.to, args.rate.into(), &options)?);
         }
         Command::Snapshot(SnapshotArgs { seconds, node }) => report::snapshot(
@@ -86,7 +87,8 @@ fn measure(command: &Command, samples: &mut Samples) -> anyhow::Result<()> {
             &node::consoles::run(&node.history(), *seconds, &node.tollgate.options())?,
         ),
         Command::Schema(SchemaArgs { share, phases }) => {
-            let (history, options) = (phases.node.history(), phases.node.tollgate.options());
+            let history = phases.node.history();
+            let options = phases.node.tollgate.options();
             report::schema(samples, &node::schema::run(&history, phases.seconds, *share, &options)?);
         }
         Command::Kafka(args) => report::kafka(

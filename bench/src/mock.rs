@@ -53,7 +53,8 @@ fn serve(mut socket: TcpStream, model: &Mutex<ReferenceModel>, ignore_fraud: boo
         let tap = Tap { card_id: number(33), time_ms, station_id: number(47) };
         let (mut outcome, mut message) = model.lock().unwrap().evaluate(&tap);
         if ignore_fraud && outcome == Outcome::Fraud {
-            (outcome, message) = (Outcome::Accepted, "Remaining Balance: 0.00".into());
+            outcome = Outcome::Accepted;
+            message = "Remaining Balance: 0.00".into();
         }
         if outcome == Outcome::Failed {
             message = "unknown station".into();

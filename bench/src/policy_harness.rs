@@ -70,7 +70,9 @@ impl PolicyHarness {
     }
 
     fn batch(&self, numbers: Range<u32>) -> Batch {
-        let (mut bytes, procedure, target) = (Vec::new(), self.procedure, self.target);
+        let mut bytes = Vec::new();
+        let procedure = self.procedure;
+        let target = self.target;
         let call = |number| {
             let start = bytes.len() as u32;
             let mut writer = ParamWriter::new(&mut bytes);

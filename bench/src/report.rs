@@ -203,7 +203,8 @@ pub(crate) fn sql(samples: &mut Samples, run: &Sql) {
         samples.record(&table, &format!("`{query}`"), &[("ms", *ms)]);
     }
     for phase in &run.phases {
-        let (table, row) = ("Dashboard panels", phase.panels.to_string());
+        let table = "Dashboard panels";
+        let row = phase.panels.to_string();
         samples.record(table, &row, &[("Taps/s", phase.taps_per_s)]);
         samples.record_latency(table, &row, [phase.p50_ms, phase.p99_ms, phase.p999_ms, phase.max_ms]);
         let columns = [
@@ -234,7 +235,8 @@ pub(crate) fn snapshot(samples: &mut Samples, run: &Snapshot) {
 
 pub(crate) fn schema(samples: &mut Samples, run: &Schema) {
     for phase in &run.phases {
-        let (table, row) = ("Change", &phase.change);
+        let table = "Change";
+        let row = &phase.change;
         samples.record(
             table,
             row,

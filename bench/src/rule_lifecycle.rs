@@ -71,8 +71,10 @@ impl Phase {
 }
 
 pub(crate) fn run(events: i32, options: &Options) -> Result<Vec<Phase>> {
-    let (node, directory) = (Tollgate::start(options, "sync", Purpose::State)?, tempfile::tempdir()?);
-    let (pack, ids) = (&directory.path().join("lifecycle"), &directory.path().join("ids.csv"));
+    let node = Tollgate::start(options, "sync", Purpose::State)?;
+    let directory = tempfile::tempdir()?;
+    let pack = &directory.path().join("lifecycle");
+    let ids = &directory.path().join("ids.csv");
     write_pack(pack, POLICY)?;
     node.deploy(pack)?;
     let mut load = Load {
@@ -168,7 +170,9 @@ pub(crate) fn reply(from: &mut impl Read) -> Result<(u64, bool)> {
 /// Measures the time from a payment that triggers the asynchronous rule until the user is blocked. User and
 /// payment IDs are negative to avoid collisions with the background load.
 fn measure_finding_delay(mut socket: TcpStream) -> Result<Phase> {
-    let (start_ns, mut latencies_ns, mut id) = (clock::now_ns(), Vec::new(), 0);
+    let start_ns = clock::now_ns();
+    let mut latencies_ns = Vec::new();
+    let mut id = 0;
     for user in 1..=FINDINGS {
         let sent_ns = clock::now_ns();
         for cents in 0.. {
@@ -202,8 +206,8 @@ impl Load {
     }
 
     fn fill(&mut self, events: i32) -> Result<()> {
-        let (mut replies, bar) =
-            (BufReader::new(self.socket.try_clone()?), indicatif::ProgressBar::new(events as u64));
+        let mut replies = BufReader::new(self.socket.try_clone()?);
+        let bar = indicatif::ProgressBar::new(events as u64);
         let reader = std::thread::spawn(move || {
             bar.wrap_iter(0..events).try_for_each(|_| reply(&mut replies).map(drop))
         });
@@ -216,9 +220,11 @@ impl Load {
 
     /// Sends payments at a fixed rate while `work` runs. Each call's handle is its scheduled send time.
     fn send_during(&mut self, label: &str, work: impl FnOnce() -> Result<()> + Send) -> Result<Phase> {
-        let (mut replies, start_ns) = (BufReader::new(self.socket.try_clone()?), clock::now_ns());
+        let mut replies = BufReader::new(self.socket.try_clone()?);
+        let start_ns = clock::now_ns();
         std::thread::scope(|scope| {
-            let (work, (sent, awaited)) = (scope.spawn(work), mpsc::channel());
+            let work = scope.spawn(work);
+            let (sent, awaited) = mpsc::channel();
             let latency_ns =
                 move |()| reply(&mut replies).map(|(due_ns, _)| clock::now_ns().saturating_sub(due_ns));
             let reader = scope.spawn(move || awaited.into_iter().map(latency_ns).collect::<Result<Vec<_>>>());

@@ -60,7 +60,8 @@ impl Samples {
     pub(crate) fn summary(&self, table: &str, row: &str, column: &str) -> Option<Summary> {
         let mut values = self.cells[self.position(table, row, column)?].values.clone();
         values.sort_by(f64::total_cmp);
-        let (min, max) = (*values.first()?, *values.last()?);
+        let min = *values.first()?;
+        let max = *values.last()?;
         let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
         Some(Summary { median, min, max })
     }

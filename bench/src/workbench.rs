@@ -56,7 +56,8 @@ const CALLS_PER_BATCH: usize = 4_000;
 const MEASURE_NS: u64 = 2_000_000_000;
 
 pub(crate) fn run(sizes: [u32; 2], options: &Options, samples: &mut Samples) -> Result<()> {
-    let (small, large) = (measure(sizes[0], options, samples)?, measure(sizes[1], options, samples)?);
+    let small = measure(sizes[0], options, samples)?;
+    let large = measure(sizes[1], options, samples)?;
     let titles = sizes.map(|size| format!("CPU ms at {}", format_number(size.into())));
     for ((name, small), (_, large)) in small.into_iter().zip(large) {
         samples.record(
@@ -77,7 +78,8 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
         let response = client.get(format!("{base}/api/v1/decisions{path}")).send()?.error_for_status()?;
         Ok(serde_json::from_slice(&response.bytes()?)?)
     };
-    let (cpu_ms, start_ms) = (|| machine::cpu_seconds(node.process_id()) * 1e3, clock::wall_ms());
+    let cpu_ms = || machine::cpu_seconds(node.process_id()) * 1e3;
+    let start_ms = clock::wall_ms();
     load(&node, size as usize)?;
     let end_ms = clock::wall_ms();
     let is_counted =
@@ -109,7 +111,9 @@ fn measure(size: u32, options: &Options, samples: &mut Samples) -> Result<Vec<(&
         ("Rules over 90 days", format!("/totals?from={first_day}&interval=1d&group_by=policy,rule")),
     ];
     let time = |(name, path): (&'static str, String)| {
-        let (before_ms, until_ns, mut count) = (cpu_ms(), clock::now_ns() + MEASURE_NS, 0.0);
+        let before_ms = cpu_ms();
+        let until_ns = clock::now_ns() + MEASURE_NS;
+        let mut count = 0.0;
         while clock::now_ns() < until_ns {
             let response = get(&path)?;
             let is_full =
@@ -128,11 +132,14 @@ fn load(node: &Tollgate, size: usize) -> Result<()> {
         "/api/v1/packs/bench",
         &json!({ "files": { "schema.sql": SCHEMA, "pay.toml": POLICY } }).to_string(),
     )?;
-    let (mut socket, mut random) = (node.connect()?, Random::new(1));
-    let (mut replies, mut in_flight) = (BufReader::new(socket.try_clone()?), 0);
-    let rare = Vec::from_iter((0..RARE).map(|number| number * (size / RARE)));
+    let mut socket = node.connect()?;
+    let mut random = Random::new(1);
+    let mut replies = BufReader::new(socket.try_clone()?);
+    let mut in_flight = 0;
+    let rare: Vec<_> = (0..RARE).map(|number| number * (size / RARE)).collect();
     for first in (0..size).step_by(CALLS_PER_BATCH) {
-        let (ids, mut calls) = (first..size.min(first + CALLS_PER_BATCH), Vec::new());
+        let ids = first..size.min(first + CALLS_PER_BATCH);
+        let mut calls = Vec::new();
         for id in ids.clone() {
             let is_rare = rare.binary_search(&id).is_ok();
             let [user, cents] =

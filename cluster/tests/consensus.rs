@@ -36,7 +36,9 @@ impl Nodes {
     /// Creates a three-node cluster led by node 0.
     fn three() -> Nodes {
         let mut nodes = Nodes(Vec::new());
-        ["a", "b", "c"].into_iter().for_each(|name| nodes.add(name));
+        for name in ["a", "b", "c"] {
+            nodes.add(name);
+        }
         nodes.run(2 * SECOND);
         assert_eq!(nodes.roles(0), [Role::Leader, Role::Follower, Role::Follower]);
         nodes
@@ -96,7 +98,9 @@ impl Nodes {
             if !*is_disk_stalled {
                 consensus.persisted(LogBatch { groups: std::mem::take(&mut actions.appends) }.ready_number());
             }
-            actions.fetch.take().into_iter().for_each(|_| consensus.fetched(true).unwrap());
+            for _ in actions.fetch.take() {
+                consensus.fetched(true).unwrap();
+            }
             for (to, frame) in std::mem::take(&mut actions.frames) {
                 let is_lost = self.0[from].faults.loses(&frame, &self.0[to as usize - 1].faults);
                 if !is_lost && !self.0[from].is_isolated && !self.0[to as usize - 1].is_isolated {
@@ -127,8 +131,11 @@ fn exited_leader_is_replaced_within_two_ticks() {
         let mut nodes = Nodes::three();
         nodes.0[behind].is_isolated = true;
         nodes.propose();
-        (nodes.0[behind].is_isolated, nodes.0[0].is_isolated) = (false, true);
-        nodes.0[1..].iter_mut().for_each(|node| node.consensus.report_peer_down(1));
+        nodes.0[behind].is_isolated = false;
+        nodes.0[0].is_isolated = true;
+        for node in nodes.0[1..].iter_mut() {
+            node.consensus.report_peer_down(1);
+        }
         nodes.run(2);
         assert_eq!(nodes.leader(), Some(3 - behind));
     }
@@ -150,13 +157,17 @@ fn leader_with_stalled_disk_hands_over_within_a_second() {
 fn leader_stays_when_all_disks_stall() {
     let mut nodes = Nodes::three();
     let leader_epoch = nodes.0[0].consensus.leader_epoch();
-    nodes.0.iter_mut().for_each(|node| node.is_disk_stalled = true);
+    for node in nodes.0.iter_mut() {
+        node.is_disk_stalled = true;
+    }
     nodes.propose();
     nodes.run(3 * SECOND / 2);
     assert_eq!(nodes.0[0].consensus.leader_epoch(), leader_epoch);
     nodes.run(SECOND);
     assert_eq!(nodes.leader(), None, "calls must be rejected instead of hanging");
-    nodes.0.iter_mut().for_each(|node| node.is_disk_stalled = false);
+    for node in nodes.0.iter_mut() {
+        node.is_disk_stalled = false;
+    }
     nodes.run(1);
     assert_eq!(nodes.leader(), Some(0));
 }
@@ -171,7 +182,9 @@ fn node_with_skewed_clock_cannot_lead() {
     assert_eq!(nodes.0[leader].consensus.successor(Some(1)), Err(MembershipError::NoSuccessor));
     // Two nodes cannot determine whose clock is wrong, but node 0 remembers that its own was skewed.
     nodes.0[leader].is_isolated = true;
-    nodes.0.iter_mut().for_each(|node| node.consensus.report_peer_down(leader as u64 + 1));
+    for node in nodes.0.iter_mut() {
+        node.consensus.report_peer_down(leader as u64 + 1);
+    }
     nodes.run(3 * SECOND);
     assert_eq!(nodes.leader(), Some(3 - leader));
     assert_eq!(nodes.0[0].consensus.view().members[0].impediment, Some(Ineligibility::Clock));
@@ -181,7 +194,9 @@ fn node_with_skewed_clock_cannot_lead() {
 fn earlier_clock_is_used_until_clocks_agree() {
     const DAY_US: i64 = 86_400_000_000;
     let mut nodes = Nodes(Vec::new());
-    ["a", "b"].into_iter().for_each(|name| nodes.add(name));
+    for name in ["a", "b"] {
+        nodes.add(name);
+    }
     nodes.0[1].clock_us = DAY_US;
     nodes.run(SECOND);
     assert_eq!(nodes.0[1].consensus.wall_offset_max_us(), Some(500_000));
@@ -197,7 +212,9 @@ fn wiped_node_does_not_vote_until_caught_up() {
     nodes.0[2].is_isolated = true;
     nodes.propose();
     // Both nodes that have the entry go down, and one of them restarts with an empty disk.
-    nodes.0.iter_mut().for_each(|node| node.is_isolated ^= true);
+    for node in nodes.0.iter_mut() {
+        node.is_isolated ^= true;
+    }
     nodes.add("b");
     nodes.run(5 * SECOND);
     assert_eq!(nodes.leader(), None);

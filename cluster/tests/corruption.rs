@@ -52,7 +52,9 @@ impl Cluster {
 
     /// Starts nodes, and returns the leader after several election timeouts.
     fn start(&mut self, nodes: impl IntoIterator<Item = usize>) -> Option<usize> {
-        nodes.into_iter().for_each(|node| self.boot(node));
+        for node in nodes {
+            self.boot(node);
+        }
         self.run(10 * SECOND)
     }
 
@@ -76,7 +78,8 @@ impl Cluster {
     }
 
     fn crash(&mut self, node: usize, retention: CrashRetention) {
-        (self.running[node], self.disks[node]) = (None, self.disks[node].after_crash(retention, 1));
+        self.running[node] = None;
+        self.disks[node] = self.disks[node].after_crash(retention, 1);
     }
 
     fn flip_in_last_record(&self, node: usize, at: u64) {
@@ -86,8 +89,12 @@ impl Cluster {
 
     fn run(&mut self, ticks: u64) -> Option<usize> {
         for _ in 0..ticks {
-            self.running.iter_mut().flatten().for_each(|(consensus, _)| consensus.tick());
-            (0..self.disks.len()).cycle().take(4 * self.disks.len()).for_each(|node| self.step(node));
+            for (consensus, _) in self.running.iter_mut().flatten() {
+                consensus.tick();
+            }
+            for node in (0..self.disks.len()).cycle().take(4 * self.disks.len()) {
+                self.step(node);
+            }
         }
         self.running.iter().position(|node| node.as_ref().is_some_and(|node| node.0.leader_epoch().is_some()))
     }
@@ -102,7 +109,9 @@ impl Cluster {
         let batch = LogBatch { groups: actions.appends };
         writer.append(&batch).unwrap();
         consensus.persisted(batch.ready_number());
-        actions.fetch.into_iter().for_each(|_| consensus.fetched(true).unwrap());
+        for _ in actions.fetch {
+            consensus.fetched(true).unwrap();
+        }
         for (to, mut frame) in actions.frames {
             if self.frames_to_corrupt > 0 && frame.entry_bytes() == PAYMENT.len() {
                 let mut bytes = Vec::new();
@@ -138,7 +147,9 @@ impl Cluster {
         let mut cluster = Cluster::new(3);
         cluster.crash(2, retention);
         cluster.commit(PAYMENT);
-        (0..2).for_each(|node| cluster.crash(node, retention));
+        for node in 0..2 {
+            cluster.crash(node, retention);
+        }
         cluster
     }
 }
@@ -227,7 +238,9 @@ fn repair(disk: &FaultyDisk, index: u64) -> Result<bool, LogError> {
 #[test]
 fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
     let mut cluster = Cluster::new(1);
-    (3..=20).for_each(|_| cluster.commit(PAYMENT));
+    for _ in 3..=20 {
+        cluster.commit(PAYMENT);
+    }
     for (corrupt, snapshot) in (2..20).flat_map(|corrupt| [(corrupt, 9), (corrupt, 20)]) {
         for operation in 1.. {
             let disk = cluster.disks[0].after_crash(CrashRetention::Durable, 1);
@@ -249,7 +262,9 @@ fn corrupt_records_are_discarded_only_if_a_snapshot_covers_them() {
 #[test]
 fn corrupt_record_with_newest_entries_is_not_discarded() {
     let mut cluster = Cluster::new(1);
-    (3..=4).for_each(|_| cluster.commit(PAYMENT));
+    for _ in 3..=4 {
+        cluster.commit(PAYMENT);
+    }
     let (consensus, _) = cluster.running[0].as_mut().unwrap();
     consensus.record_snapshots(3, Some(3));
     cluster.run(1);

@@ -52,7 +52,9 @@ fn write_log(disk: &FaultyDisk) {
                 opened.writer.append(&LogBatch { groups: vec![part] }).unwrap();
                 replica.persisted(ready_number);
             }
-            out.committed.drain(..).for_each(|entry| replica.applied_to(entry.position.index));
+            for entry in out.committed.drain(..) {
+                replica.applied_to(entry.position.index);
+            }
         }
     };
     settle(&mut replica);

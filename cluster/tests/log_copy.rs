@@ -45,7 +45,8 @@ fn copy(files: &LogFiles) -> Vec<Bytes> {
 
 /// Returns the entry payloads in the copied segments.
 fn blocks(segments: &[Bytes]) -> Result<Vec<Bytes>, log::CopiedLogError> {
-    let (mut log, mut found) = (CopiedLog::default(), Vec::new());
+    let mut log = CopiedLog::default();
+    let mut found = Vec::new();
     for segment in segments {
         log.read(segment, &mut |_, parts| {
             found.extend(parts.iter().flat_map(GroupAppend::blocks).map(|(_, data)| data.clone()));

@@ -279,7 +279,9 @@ fn bit_flip_is_rejected_except_in_last_record_or_unused_bytes() {
     let states = states(&batches, &FaultyDisk::new(3));
     let whole = states.last().unwrap();
     let without_last = &states[states.len() - 2];
-    let (mut rejected, mut truncated, mut harmless) = (0, 0, 0);
+    let mut rejected = 0;
+    let mut truncated = 0;
+    let mut harmless = 0;
     for path in healthy.files() {
         let length = healthy.read(&path).unwrap().len() as u64;
         for offset in 0..length {
@@ -365,8 +367,9 @@ fn disk_error_poisons_writer_without_losing_acknowledged_data() {
             .enumerate()
         {
             let after = disk.after_crash(retention, seed as u64);
-            let found =
-                recovered(&mut open(&after, Durability::Sync).unwrap_or_else(|e| panic!("{case}: {e}")));
+            let found = recovered(
+                &mut open(&after, Durability::Sync).unwrap_or_else(|error| panic!("{case}: {error}")),
+            );
             let next = (acknowledged + 1).min(batches.len());
             assert!((acknowledged..=next).any(|count| states[count] == found), "{case} {retention:?}");
         }

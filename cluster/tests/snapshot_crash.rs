@@ -208,7 +208,8 @@ fn corrupt_newest_snapshot_falls_back_to_previous() {
     write(&healthy, 10).unwrap();
     let newest = write(&healthy, 20).unwrap().path;
     let length = healthy.read(&newest).unwrap().len() as u64;
-    let (mut rejected, mut harmless) = (0, 0);
+    let mut rejected = 0;
+    let mut harmless = 0;
     for offset in 0..length {
         let disk = healthy.after_crash(CrashRetention::Durable, 0);
         disk.flip_bit(&newest, offset, (offset % 8) as u32);

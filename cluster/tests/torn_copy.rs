@@ -58,15 +58,20 @@ impl Member {
         while self.replica.poll(&mut self.out) || !self.out.appends.is_empty() {
             let batch = LogBatch { groups: std::mem::take(&mut self.out.appends) };
             self.writer.append(&batch).ok()?;
-            batch.groups.iter().for_each(|part| self.replica.persisted(part.ready_number));
-            self.out.committed.drain(..).for_each(|entry| self.replica.applied_to(entry.position.index));
+            for part in batch.groups.iter() {
+                self.replica.persisted(part.ready_number);
+            }
+            for entry in self.out.committed.drain(..) {
+                self.replica.applied_to(entry.position.index);
+            }
         }
         Some(())
     }
 
     fn snapshot(&mut self) -> Option<()> {
         self.writer.sync().ok()?;
-        let (index, term) = (self.replica.applied_index(), self.replica.term());
+        let index = self.replica.applied_index();
+        let term = self.replica.term();
         let meta = SnapshotMeta { index, term, members: self.replica.members().clone() };
         let head = crate::minimal_header(GROUP, &meta);
         let mut throttle = |_| Ok(());
@@ -75,7 +80,9 @@ impl Member {
         writer.finish().ok()?;
         let compact_to = self.retained.finished(&self.disk, Path::new(SNAPSHOTS), meta.clone()).ok()?;
         self.replica.set_snapshot(&meta, Bytes::new());
-        compact_to.iter().for_each(|meta| self.replica.compact(meta));
+        for meta in compact_to.iter() {
+            self.replica.compact(meta);
+        }
         self.settle()
     }
 
@@ -146,7 +153,8 @@ fn copy_with_snapshot_ahead_of_log_is_rejected() {
         .run_workload(&mut |disk| disk_states.push(disk.after_crash(CrashRetention::Everything, 0)))
         .unwrap();
     let log_end = |disk: &FaultyDisk| log::verify(disk, Path::new(LOG)).unwrap().groups[0].last_index();
-    let (mut ahead, mut behind) = (0, 0);
+    let mut ahead = 0;
+    let mut behind = 0;
     for log in &disk_states {
         for snapshots in &disk_states {
             match Member::start(&copy(log, snapshots), Durability::Sync) {
@@ -177,7 +185,9 @@ fn copy_missing_first_or_last_segments_is_rejected() {
     assert!(segments.len() > 2, "{segments:?}");
     let start_without = |removed: &[std::path::PathBuf]| {
         let disk = intact.after_crash(CrashRetention::Everything, 0);
-        removed.iter().for_each(|path| disk.remove(path).unwrap());
+        for path in removed.iter() {
+            disk.remove(path).unwrap();
+        }
         (Member::start(&disk, Durability::Sync).is_ok(), log::verify(&disk, Path::new(LOG)))
     };
     for missing in 1..segments.len() {

@@ -239,9 +239,9 @@ impl DefaultProcedure {
         results.table(&header, |table| {
             if let Some(values) = found {
                 table.row(|row| {
-                    values.iter().take(header.columns()).for_each(|value| {
+                    for value in values.iter().take(header.columns()) {
                         row.put_value(value);
-                    });
+                    }
                 });
             }
         });

@@ -29,7 +29,8 @@ use tollgate_storage::{Store, WriteError, dynamic, typed::Access};
 pub fn procedures() -> Vec<Procedure> {
     let rows = ("rows", Type::Varbinary { max: VALUE_BYTES_MAX });
     let key = ("key", Type::Varbinary { max: VALUE_BYTES_MAX });
-    let (table, upsert) = (("table", VARCHAR_DEFAULT), ("upsert", Type::TinyInt));
+    let table = ("table", VARCHAR_DEFAULT);
+    let upsert = ("upsert", Type::TinyInt);
     let parameters = |list: &[(&str, Type)]| {
         let parameter = |&(name, column_type): &(&str, Type)| Parameter {
             name: name.to_string(),
@@ -39,8 +40,8 @@ pub fn procedures() -> Vec<Procedure> {
         };
         list.iter().map(parameter).collect()
     };
-    let (single, multi) =
-        (Code::Single(Box::new(load_single_partition)), Code::Multi(Box::new(load_multi_partition)));
+    let single = Code::Single(Box::new(load_single_partition));
+    let multi = Code::Multi(Box::new(load_multi_partition));
     let single_parameters = parameters(&[key, table, upsert, rows]);
     let multi_parameters = parameters(&[table, upsert, rows]);
     vec![
@@ -88,12 +89,14 @@ impl<'a> Load<'a> {
                 format!("expected {expected}, found {}", raw.type_name()),
             ))
         };
-        let (table, upsert, rows) = (next()?, next()?, next()?);
+        let table = next()?;
+        let upsert = next()?;
+        let rows = next()?;
         let name = table.as_str().ok_or_else(|| type_error("table", 0, &table, "a table name"))?;
         let upsert = upsert.as_integer().ok_or_else(|| type_error("upsert", 1, &upsert, "TINYINT"))? != 0;
         let RawParam::Table(body) = rows else { return Err(type_error("rows", 2, &rows, "a table")) };
         let rows_error = |reason: String| Abort::from(ParameterError::value("rows", skip + 2, reason));
-        let rows = TableReader::new(body).map_err(|e| rows_error(e.to_string()))?;
+        let rows = TableReader::new(body).map_err(|error| rows_error(error.to_string()))?;
         let table = catalog.find(name).filter(|&table| !catalog.table(table).is_internal());
         let table = table.ok_or_else(|| Abort::Row(format!("unknown table {name}")))?;
         let def = catalog.table(table);
@@ -127,7 +130,7 @@ impl<'a> Load<'a> {
         };
         for row in self.rows.rows() {
             let malformed = |e: &dyn std::fmt::Display| Abort::Row(format!("row {}: {e}", count + 1));
-            let values = row.and_then(|row| row.to_values()).map_err(|e| malformed(&e))?;
+            let values = row.and_then(|row| row.to_values()).map_err(|error| malformed(&error))?;
             visit(values).map_err(|abort| Abort::Row(format!("row {}: {}", count + 1, text(abort))))?;
             count += 1;
         }
@@ -140,8 +143,10 @@ fn put(store: &mut Store, table: TableId, upsert: bool, values: &[Value], now_us
         let columns = store.catalog().table(table).visible();
         let given = values.len();
         let rest = columns[given..].iter().map(|column| default_value(column, now_us));
-        let (values, omitted) = (values.iter().cloned().chain(rest), given..columns.len());
-        let (values, omitted): (Vec<Value>, Vec<usize>) = (values.collect(), omitted.collect());
+        let values = values.iter().cloned().chain(rest);
+        let omitted = given..columns.len();
+        let values: Vec<Value> = values.collect();
+        let omitted: Vec<usize> = omitted.collect();
         dynamic::upsert(store, table, &values, &omitted, now_us)?;
     } else {
         dynamic::insert(store, table, values, now_us)?;
@@ -152,7 +157,9 @@ fn put(store: &mut Store, table: TableId, upsert: bool, values: &[Value], now_us
 fn load_single_partition(tx: &mut Tx<'_>, bytes: &[u8], results: &mut Results<'_>) -> Result<(), Abort> {
     let catalog = tx.store().catalog().clone();
     for load in Load::read_all(&catalog, "@LoadSinglepartitionTable", bytes, 1)? {
-        let (table, upsert, now_us) = (load.table, load.upsert, Access::now_us(tx));
+        let table = load.table;
+        let upsert = load.upsert;
+        let now_us = Access::now_us(tx);
         if catalog.is_replicated(table) {
             let name = &catalog.table(table).name;
             return Err(Abort::Row(format!("{name} is replicated: use @LoadMultipartitionTable")));
@@ -174,7 +181,9 @@ fn load_multi_partition(tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut Result
 }
 
 fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> Result<i64, Abort> {
-    let (table, upsert, now_us) = (load.table, load.upsert, tx.now_us());
+    let table = load.table;
+    let upsert = load.upsert;
+    let now_us = tx.now_us();
     let def = catalog.table(table);
     load.for_each_row(catalog, |values| {
         let partitions = match def.partition_column {
@@ -197,7 +206,7 @@ fn distribute_rows(tx: &mut MultiTx<'_>, catalog: &Catalog, load: Load<'_>) -> R
 fn partition_of_row(ring: &Ring, def: &TableDef, column: usize, value: &Value) -> Result<usize, Abort> {
     let column = &def.columns[column];
     let key_error = |reason: String| Abort::Row(format!("{}.{}: {reason}", def.name, column.name));
-    let value = convert(value, column.column_type).map_err(|e| key_error(e.to_string()))?;
+    let value = convert(value, column.column_type).map_err(|error| key_error(error.to_string()))?;
     let partition =
         ring.partition_of_value(&value).ok_or_else(|| key_error("must not be NULL".to_string()))?;
     Ok(usize::from(partition))

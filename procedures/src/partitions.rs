@@ -156,7 +156,9 @@ mod tests {
             let members: Vec<u16> = (0..256).rev().step_by(usize::from(count) + 1).rev().collect();
             let set: PartitionSet = members.iter().copied().collect();
             assert_eq!(set.iter().collect::<Vec<_>>(), members);
-            (0..256).for_each(|id| assert_eq!(set.position(id), members.binary_search(&id).ok()));
+            for id in 0..256 {
+                assert_eq!(set.position(id), members.binary_search(&id).ok());
+            }
         }
     }
 }

@@ -71,7 +71,8 @@ pub fn broken_by_change(
     [old, new]: [Resolver<'_>; 2],
 ) -> Option<SqlError> {
     // A node plans all procedures and views when it loads the catalog, so they share one planning budget.
-    let (budget, earlier) = (&PlanBudget::default(), &PlanBudget::default());
+    let budget = &PlanBudget::default();
+    let earlier = &PlanBudget::default();
     let procedure = after.procedures.iter().find_map(|declaration| {
         let mut same = before
             .procedures
@@ -135,7 +136,8 @@ fn compile_sql(
         *key = catalog.table(clause.table).columns[clause.column].column_type.into();
     }
     let plans = plan(&script, &PlanContext { types: &types, ..PlanContext::new(catalog) })?;
-    let (mut writes, mut is_replicated) = (false, true);
+    let mut writes = false;
+    let mut is_replicated = true;
     for statement in &plans.statements {
         match statement {
             Statement::Query(query) => {
@@ -160,7 +162,7 @@ fn compile_sql(
         None => Kind::Multi,
     };
     let parameters = declare_parameters(&plans.parameters);
-    let mut tables = Vec::from_iter(plans.statements.iter().map(result_columns));
+    let mut tables: Vec<_> = plans.statements.iter().map(result_columns).collect();
     let headers = tables.iter().map(|table| TableHeader::new(table.iter().map(|it| (it.0.as_str(), it.1))));
     let body = Body {
         name: declaration.name.clone(),
@@ -239,7 +241,8 @@ impl<'a> CallContext<'a> {
     /// Returns the callback that enforces cancellation and the node's memory limit.
     pub(crate) fn watch(self) -> impl FnMut(Usage) -> Result<(), SqlError> + use<'a> {
         // Reserve memory lazily. Short calls finish before `watch` is invoked, so they never touch the pool.
-        let (checkpoint, mut memory) = (self.checkpoint, None);
+        let checkpoint = self.checkpoint;
+        let mut memory = None;
         move |usage| {
             checkpoint.check_canceled();
             let Some(resize) = memory.get_or_insert_with(|| checkpoint.memory()) else { return Ok(()) };
@@ -276,13 +279,16 @@ impl Body {
         bytes: &[u8],
         results: &mut Results<'_>,
     ) -> Result<(), Abort> {
-        let (parameters, watch) = (&mut SmallVec::new(), &mut call.watch());
+        let parameters = &mut SmallVec::new();
+        let watch = &mut call.watch();
         self.read(bytes, parameters)?;
         let environment = &mut call.environment(parameters, watch);
-        let (mut size, mut bytes_left) = (ChangeSize::default(), RESULT_BYTES_MAX);
+        let mut size = ChangeSize::default();
+        let mut bytes_left = RESULT_BYTES_MAX;
         for (header, statement) in &self.statements {
             call.checkpoint.check_canceled();
-            let (mut returned, mut outcome) = (Vec::new(), Ok(()));
+            let mut returned = Vec::new();
+            let mut outcome = Ok(());
             let count = match statement {
                 Statement::Query(_) => 0,
                 Statement::Write(write) => {
@@ -372,11 +378,14 @@ pub(crate) fn take_integer(reader: &mut ParamReader<'_>, to: SqlType) -> Option<
 pub fn datum_of(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, ValueError> {
     let array = |elements: &mut dyn Iterator<Item = RawParam<'_>>| {
         let limit = ARRAY_BYTES_MAX / size_of::<Datum>();
-        let element = |(position, raw)| match position < limit {
-            true => datum_of(&raw, to.element().unwrap_or_default()),
-            false => Err(ValueError::Invalid(format!(
-                "the array has more than {limit} elements: split it over several calls"
-            ))),
+        let element = |(position, raw)| {
+            if position < limit {
+                datum_of(&raw, to.element().unwrap_or_default())
+            } else {
+                Err(ValueError::Invalid(format!(
+                    "the array has more than {limit} elements: split it over several calls"
+                )))
+            }
         };
         elements.enumerate().map(element).collect::<Result<_, _>>().map(Datum::Array)
     };

@@ -278,7 +278,9 @@ impl Message for serde_json::Value {
 impl<M: Message> Message for Option<M> {
     fn write(&self, out: &mut Vec<u8>) {
         self.is_some().write(out);
-        self.iter().for_each(|message| message.write(out));
+        for message in self.iter() {
+            message.write(out);
+        }
     }
 
     fn read(from: &mut BytesMut) -> Option<Option<M>> {
@@ -289,7 +291,9 @@ impl<M: Message> Message for Option<M> {
 impl<M: Message> Message for Vec<M> {
     fn write(&self, out: &mut Vec<u8>) {
         write_length(self.len(), out);
-        self.iter().for_each(|message| message.write(out));
+        for message in self.iter() {
+            message.write(out);
+        }
     }
 
     fn read(from: &mut BytesMut) -> Option<Vec<M>> {

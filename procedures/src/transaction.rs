@@ -91,7 +91,9 @@ impl<'a> Tx<'a> {
     /// `tables` holds the store's ID for each table of the procedure's schema. `now_us` must be strictly
     /// increasing within a partition. `seed` initializes [`Tx::random`].
     pub fn new(store: &'a mut Store, tables: &'a [TableId], now_us: i64, seed: u64) -> Tx<'a> {
-        let (decision, interrupt, number) = (Decision::default(), &NEVER, u64::MAX);
+        let decision = Decision::default();
+        let interrupt = &NEVER;
+        let number = u64::MAX;
         Tx { store, tables, now_us, seed, decision, interrupt, number, policy: None }
     }
 
@@ -203,7 +205,8 @@ impl<'a> MultiTx<'a> {
         seed: u64,
     ) -> MultiTx<'a> {
         assert!(!stores.is_empty(), "a node has at least one partition");
-        let (held, decision) = (PartitionSet::all(stores.len() as u16), Decision::default());
+        let held = PartitionSet::all(stores.len() as u16);
+        let decision = Decision::default();
         MultiTx { stores, held, ring, tables, now_us, seed, decision, interrupt: &NEVER, number: u64::MAX }
     }
 

@@ -83,7 +83,8 @@ impl Derived {
     /// cannot be reused.
     fn reusable_as(table: &TableDef, before: &Catalog, after: &Catalog) -> Option<Derived> {
         let source = table.derived_from()?;
-        let (old, new) = (before.table(source), after.table(source));
+        let old = before.table(source);
+        let new = after.table(source);
         let ttl_base = |table: &TableDef| {
             table.ttl.as_ref().map(|ttl| (table.columns[ttl.column].name.clone(), ttl.unit_us))
         };
@@ -94,7 +95,8 @@ impl Derived {
             return has_same_rows.then_some(Derived::DecisionIds { source });
         };
         let old_type = table.columns[key].column_type;
-        let (key, time) = (new.column(&table.columns[key].name)?, new.column(&table.columns[time].name)?);
+        let key = new.column(&table.columns[key].name)?;
+        let time = new.column(&table.columns[time].name)?;
         let new_type = new.columns[key].column_type;
         let has_same_keys =
             old_type.is_key_compatible(new_type) && old_type.fixed_width() == new_type.fixed_width();
@@ -104,7 +106,8 @@ impl Derived {
     fn definition(self, catalog: &Catalog, id: TableId) -> TableDef {
         match self {
             Derived::Copy { source, key, time } => {
-                let (name, source) = (format!("{COPY_PREFIX}{source}_{id}"), catalog.table(source));
+                let name = format!("{COPY_PREFIX}{source}_{id}");
+                let source = catalog.table(source);
                 let index = IndexDef {
                     name: format!("{name}_KEY"),
                     columns: vec![key, time],

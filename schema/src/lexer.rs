@@ -181,7 +181,8 @@ impl<'a> Iterator for Lexer<'a> {
 
     fn next(&mut self) -> Option<Token<'a>> {
         loop {
-            let (start, rest) = (self.offset, &self.text[self.offset..]);
+            let start = self.offset;
+            let rest = &self.text[self.offset..];
             let (kind, length) = scan(rest)?;
             self.offset += length;
             if let Some(kind) = kind {
@@ -193,7 +194,8 @@ impl<'a> Iterator for Lexer<'a> {
 
 /// Returns the kind and the length of the first lexeme. Whitespace and comments have no kind.
 fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
-    let (first, bytes) = (text.chars().next()?, text.as_bytes());
+    let first = text.chars().next()?;
+    let bytes = text.as_bytes();
     let run = |from: usize, is_part: fn(char) -> bool| {
         text[from..].find(|letter| !is_part(letter)).map_or(text.len(), |at| from + at)
     };
@@ -235,7 +237,8 @@ fn scan(text: &str) -> Option<(Option<Kind>, usize)> {
 
 /// Returns the length of a token whose opening quote is at `open`. A doubled quote does not close it.
 fn quoted_length(bytes: &[u8], open: usize, has_escapes: bool) -> Option<usize> {
-    let (quote, mut at) = (bytes[open], open + 1);
+    let quote = bytes[open];
+    let mut at = open + 1;
     loop {
         match *bytes.get(at)? {
             b'\\' if has_escapes => at += 2,
@@ -247,7 +250,8 @@ fn quoted_length(bytes: &[u8], open: usize, has_escapes: bool) -> Option<usize> 
 }
 
 fn comment_length(bytes: &[u8]) -> Option<usize> {
-    let (mut at, mut depth) = (2, 1_usize);
+    let mut at = 2;
+    let mut depth = 1_usize;
     while depth > 0 {
         (at, depth) = match bytes[at..] {
             [] => return None,
@@ -305,7 +309,8 @@ impl StatementEnd {
 pub fn statements(text: &str) -> impl Iterator<Item = std::ops::Range<usize>> {
     let mut lexer = Lexer::new(text);
     std::iter::from_fn(move || {
-        let (first, mut end) = (lexer.find(|token| token.text != ";")?, StatementEnd::default());
+        let first = lexer.find(|token| token.text != ";")?;
+        let mut end = StatementEnd::default();
         let last = std::iter::once(first).chain(&mut lexer).take_while(|token| !end.is_at(token)).last()?;
         Some(first.start..last.end())
     })

@@ -82,7 +82,8 @@ impl Mask {
     pub fn row(&self, row: RowRef<'_>) -> RowBuf {
         let values = decode_row(&self.table, row).into_iter().enumerate();
         let values: Vec<Value> = values.map(|(column, value)| self.value(column, value)).collect();
-        let (mut fixed, mut tail) = (Vec::new(), Vec::new());
+        let mut fixed = Vec::new();
+        let mut tail = Vec::new();
         encode_row(&self.table, &values, 0, &mut fixed, &mut tail).expect("a substitute fits its column");
         RowRef { fixed: &fixed, tail: &tail }.to_buf()
     }
@@ -135,7 +136,9 @@ mod tests {
         for (name, null) in types.split(' ').flat_map(|name| [(name, "NULL"), (name, "NOT NULL")]) {
             let catalog =
                 ddl::parse(&format!("CREATE TABLE t (a {name} {null} PERSONAL, b INTEGER)")).unwrap();
-            let (table, mut fixed, mut tail) = (catalog.table(0), Vec::new(), Vec::new());
+            let table = catalog.table(0);
+            let mut fixed = Vec::new();
+            let mut tail = Vec::new();
             let given = if name.starts_with("VAR") { Value::Varchar("42".into()) } else { Value::BigInt(42) };
             encode_row(table, &[given, Value::Integer(7)], 0, &mut fixed, &mut tail).unwrap();
             let row = RowRef { fixed: &fixed, tail: &tail };

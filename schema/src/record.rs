@@ -298,7 +298,8 @@ mod tests {
     fn encoded(values: &[Value]) -> Result<Vec<Value>, String> {
         let catalog = ddl::parse(DDL).unwrap();
         let table = catalog.table(0);
-        let (mut fixed, mut tail) = (vec![9], vec![9]);
+        let mut fixed = vec![9];
+        let mut tail = vec![9];
         let result = encode_row(table, values, 1_000, &mut fixed, &mut tail);
         if let Err(error) = result {
             assert_eq!((fixed, tail), (vec![9], vec![9]), "nothing is appended on error");

@@ -185,7 +185,8 @@ pub fn token_of_int(key: i64) -> i32 {
 
 /// Hashes a VARBINARY key or a UTF-8 encoded VARCHAR key.
 pub fn token_of_bytes(key: &[u8]) -> i32 {
-    let (mut h1, mut h2) = (0u64, 0u64);
+    let mut h1 = 0u64;
+    let mut h2 = 0u64;
     let mut blocks = key.chunks_exact(16);
     for block in &mut blocks {
         h1 = (h1 ^ mix_k1(word(&block[..8]))).rotate_left(27).wrapping_add(h2);
@@ -296,7 +297,8 @@ mod tests {
             let ring = Ring::new(partitions);
             let mut loads = vec![0; usize::from(partitions)];
             ring.tokens().for_each(|(_, p)| loads[usize::from(p)] += 1);
-            let (min, max) = (loads.iter().min().unwrap(), loads.iter().max().unwrap());
+            let min = loads.iter().min().unwrap();
+            let max = loads.iter().max().unwrap();
             assert!(max - min <= 1, "{loads:?}");
         }
     }

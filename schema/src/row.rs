@@ -280,7 +280,8 @@ mod tests {
             column(Type::TinyInt, 0),
         ];
         let layout = Layout::from_columns(&columns);
-        let (fixed, tail) = (|offset| Slot::Fixed { offset }, |ordinal| Slot::Tail { ordinal });
+        let fixed = |offset| Slot::Fixed { offset };
+        let tail = |ordinal| Slot::Tail { ordinal };
         assert_eq!(layout.slots, [fixed(0), fixed(5), tail(1), tail(0), fixed(4)]);
         assert_eq!(layout.order, [0, 3, 4, 2, 1]);
         assert_eq!((layout.fixed_width, layout.tail_columns), (13, 2));

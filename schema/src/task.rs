@@ -148,7 +148,8 @@ impl Cron {
         let mut fields = ["*"; 6].map(String::from);
         // Add one field at a time, because croner's errors do not name the field.
         let mut add_field = |index: usize| {
-            let (field, (name, min, max)) = (source[index], FIELDS[index]);
+            let field = source[index];
+            let (name, min, max) = FIELDS[index];
             fields[index] = field.split(',').map(|item| normalize(item, max)).collect::<Vec<_>>().join(",");
             parser.parse(&fields.join(" ")).map_err(|_| {
                 format!(

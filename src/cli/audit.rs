@@ -86,7 +86,9 @@ fn for_each_row(api: &Api, mut from: u64, mut visit: impl FnMut(AuditRow) -> Res
 }
 
 fn verify(api: &Api, file: Option<PathBuf>, anchor: Option<(u64, String)>) -> Result<ExitCode> {
-    let (mut first, mut last, mut is_anchored) = (None, None::<AuditRow>, anchor.is_none());
+    let mut first = None;
+    let mut last = None::<AuditRow>;
+    let mut is_anchored = anchor.is_none();
     let mut visit = |row: AuditRow| {
         row.verify(last.as_ref())?;
         if let Some((serial, hash)) = anchor.as_ref().filter(|(serial, _)| *serial == row.serial) {

@@ -89,8 +89,10 @@ impl Backup {
         if let Some(error) = &saved.pruning_error {
             eprintln!("warning: expired backups remain until a later run can delete them: {error}");
         }
-        let (taken, seconds) = (PointInTime(saved.taken_us), started.elapsed().as_secs_f64());
-        let (all, new) = (bytes_text(saved.bytes), bytes_text(saved.new_bytes));
+        let taken = PointInTime(saved.taken_us);
+        let seconds = started.elapsed().as_secs_f64();
+        let all = bytes_text(saved.bytes);
+        let new = bytes_text(saved.new_bytes);
         print_line(&format!("backup taken at {taken}: {all} total, {new} new, in {seconds:.1} s"))?;
         if saved.backups > 1 {
             let oldest = PointInTime(saved.oldest_us);
@@ -114,7 +116,9 @@ impl Progress for Bar {
     }
 
     fn add(&mut self, bytes: u64) {
-        self.0.iter().for_each(|bar| bar.inc(bytes));
+        for bar in self.0.iter() {
+            bar.inc(bytes);
+        }
     }
 }
 

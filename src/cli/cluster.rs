@@ -98,7 +98,9 @@ impl Cluster {
         let done = match self.action {
             Action::Init(node) => {
                 let config = node.config()?;
-                config.warnings.iter().for_each(|warning| print_warning(warning));
+                for warning in config.warnings.iter() {
+                    print_warning(warning);
+                }
                 joining::init_cluster(&config)?;
                 format!(
                     "{} initialized a cluster in {}; to add a node, start it with an empty data directory \
@@ -179,9 +181,10 @@ fn member<'a>(report: &'a ClusterReport, name: &str) -> Result<&'a NodeReport> {
 
 fn status(node: &ServerAddress, as_json: bool) -> Result<ExitCode> {
     let report = report(node)?;
-    match as_json {
-        true => print_json(&report)?,
-        false => print_line(&status_text(&report))?,
+    if as_json {
+        print_json(&report)?
+    } else {
+        print_line(&status_text(&report))?
     }
     let is_healthy = report
         .nodes
@@ -198,7 +201,8 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
     let mut nodes: Vec<&NodeReport> = report.nodes.iter().collect();
     nodes.sort_by_key(|node| &node.view.name);
     for node @ NodeReport { view, version, http, .. } in nodes {
-        let (role, index) = (format!("{:?}", view.role).to_lowercase(), grouped(view.committed_index));
+        let role = format!("{:?}", view.role).to_lowercase();
+        let index = grouped(view.committed_index);
         grid.row(vec![
             view.name.clone(),
             role,
@@ -221,7 +225,9 @@ pub(super) fn status_text(report: &ClusterReport) -> String {
         (.., 0) => "cannot tolerate a voter failure".to_string(),
         (.., spare) => format!("tolerates the failure of {spare} of {voters} voters"),
     };
-    let (name, term, version) = (&report.nodes[0].view.name, report.term, report.cluster_version());
+    let name = &report.nodes[0].view.name;
+    let term = report.term;
+    let version = report.cluster_version();
     let mut text =
         format!("{}reported by {name} (term {term}, cluster version {version}): {summary}", grid.render());
     text.extend(report.outage.map(|outage| format!("\nno decisions are being made: {outage}")));
@@ -259,7 +265,8 @@ fn state_text(report: &ClusterReport, node: &NodeReport) -> String {
 /// Polls the cluster until `pending` returns `None`. Fails with the pending message if it stays the same for
 /// `STALL_TIMEOUT`, unless a learner is still catching up.
 fn wait_for(node: &ServerAddress, pending: impl Fn(&ClusterReport) -> Option<String>) -> Result<()> {
-    let (bar, mut since) = (ProgressBar::new_spinner(), clock::now());
+    let bar = ProgressBar::new_spinner();
+    let mut since = clock::now();
     loop {
         let report = report(node)?;
         let Some(text) = pending(&report) else { return Ok(()) };
@@ -275,8 +282,8 @@ fn wait_for(node: &ServerAddress, pending: impl Fn(&ClusterReport) -> Option<Str
 }
 
 fn add(node: &ServerAddress, name: &str) -> Result<String> {
-    let reachable =
-        Vec::from_iter(report(node)?.nodes.into_iter().map(|node| node.view).filter(|it| it.is_alive));
+    let reachable: Vec<_> =
+        report(node)?.nodes.into_iter().map(|node| node.view).filter(|it| it.is_alive).collect();
     match reachable.iter().filter(|node| node.name == name).min_by_key(|node| node.role == Role::Outsider) {
         Some(known) if known.role == Role::Outsider => {
             eprintln!("{name} was removed; waiting for it to restart with an empty data directory")
@@ -285,7 +292,7 @@ fn add(node: &ServerAddress, name: &str) -> Result<String> {
             eprintln!("{name} will receive a copy of all data and become a voter once it has caught up")
         }
         None => {
-            let names = Vec::from_iter(reachable.iter().map(|node| node.name.as_str())).join(", ");
+            let names = reachable.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ");
             eprintln!("waiting for node {name}; reachable nodes: {names}");
         }
     }

@@ -39,7 +39,9 @@ impl Init {
             print_line(&format!("created configuration file {}", path.display()))?;
         }
         let Config { data_dir, warnings, .. } = Config::load(Some(&path))?;
-        warnings.iter().for_each(|warning| print_warning(warning));
+        for warning in warnings.iter() {
+            print_warning(warning);
+        }
         if directory::is_database(&data_dir) {
             directory::check_format(&data_dir)?;
             print_line(&format!("{} already contains a database and was not modified", data_dir.display()))?;
@@ -74,7 +76,8 @@ fn write_sample(directory: &Path, path: &Path, compiled_schemas: bool) -> Result
 /// directory, so `data_dir` is absolute unless `directory` is the current directory.
 fn sample_for(directory: &Path) -> Result<String> {
     let canonical = |path: &Path| path.canonicalize().with_context(|| format!("{}", path.display()));
-    let (directory, default) = (canonical(directory)?, Config::default().data_dir);
+    let directory = canonical(directory)?;
+    let default = Config::default().data_dir;
     if directory == canonical(Path::new("."))? {
         return Ok(SAMPLE.to_string());
     }
@@ -99,7 +102,8 @@ mod tests {
             Init { dir: temporary.path().into(), config: None, example }.run(program).ok()?;
             Some(Config::load(Some(&temporary.path().join("tollgate.toml"))).unwrap().compiled_schemas)
         };
-        let (custom, metro) = (Program::Custom(Box::new(Registry::new())), Some(Example::Metro));
+        let custom = Program::Custom(Box::new(Registry::new()));
+        let metro = Some(Example::Metro);
         assert_eq!(setting(&Program::Standard, None), Some(Disabled));
         assert_eq!(setting(&Program::Standard, metro), cfg!(feature = "demo").then_some(Enabled));
         assert_eq!(setting(&custom, None), Some(Enabled));
@@ -128,7 +132,8 @@ mod tests {
     #[test]
     fn init_with_config_is_idempotent() {
         let temporary = tempfile::tempdir().unwrap();
-        let (path, data) = (temporary.path().join("some.toml"), temporary.path().join("disk/data"));
+        let path = temporary.path().join("some.toml");
+        let data = temporary.path().join("disk/data");
         fs::write(&path, format!("data_dir = {data:?}")).unwrap();
         let init =
             || Init { dir: ".".into(), config: Some(path.clone()), example: None }.run(&Program::Standard);

@@ -86,7 +86,8 @@ impl Inspect {
 
 impl Verify {
     fn run(self) -> Result<ExitCode> {
-        let (log, snapshots) = (log_directory(&self.dir)?, self.dir.join("snapshots"));
+        let log = log_directory(&self.dir)?;
+        let snapshots = self.dir.join("snapshots");
         let verified = log::verify(&RealDisk, &log);
         if let Err(log::LogError::Corrupt { path, offset, reason }) = &verified
             && let Ok(partitions) = directory::partitions(&self.dir)
@@ -102,7 +103,8 @@ impl Verify {
         if snapshots.is_dir() {
             check_snapshots(&groups, &self.dir)?;
         }
-        let (records, entries) = (grouped(report.records), grouped(report.entries));
+        let records = grouped(report.records);
+        let entries = grouped(report.entries);
         print_line(&format!(
             "log is valid: {}, {records} records, {entries} entries",
             counted(report.segments.len(), "segment")

@@ -50,7 +50,8 @@ pub(super) fn report_fatal(error: &anyhow::Error) {
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
-    let (thread, trace) = (std::thread::current(), Backtrace::capture());
+    let thread = std::thread::current();
+    let trace = Backtrace::capture();
     let backtrace = (trace.status() == BacktraceStatus::Captured).then(|| trace.to_string());
     tracing::error!(target: FAILURE, thread = thread.name(), backtrace, "{panic}");
 }

@@ -60,7 +60,7 @@ static LONG_VERSION: LazyLock<String> = LazyLock::new(|| {
         ("protobuf", cfg!(feature = "protobuf")),
     ];
     let enabled =
-        Vec::from_iter(features.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name)).join(", ");
+        features.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name).collect::<Vec<_>>().join(", ");
     format!("{}\nfeatures: {}", env!("CARGO_PKG_VERSION"), if enabled.is_empty() { "none" } else { &enabled })
 });
 
@@ -225,7 +225,8 @@ mod tests {
             "completions",
         ];
         let root = Cli::command();
-        let (mut pending, mut missing) = (vec![(String::new(), &root)], Vec::new());
+        let mut pending = vec![(String::new(), &root)];
+        let mut missing = Vec::new();
         while let Some((path, command)) = pending.pop() {
             if local.contains(&path.trim()) {
                 continue;

@@ -62,16 +62,19 @@ impl Restore {
         for corruption in archive.corrupt.values().chain(&restorable.corrupt) {
             eprintln!("warning: {corruption}; this restore does not need it");
         }
-        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        for warning in warnings.iter() {
+            eprintln!("warning: {warning}");
+        }
         let plan = &restorable.plan;
-        let (earliest, latest) = (PointInTime(plan.earliest_us), PointInTime(restorable.latest_us()));
+        let earliest = PointInTime(plan.earliest_us);
+        let latest = PointInTime(restorable.latest_us());
         match written {
             None => {
                 print_line(&format!("backup is valid: restorable to any point from {earliest} to {latest}"))?
             }
             Some((data_dir, contents)) => {
-                let (rows, tables) =
-                    (counted(grouped(contents.rows), "row"), counted(contents.tables, "table"));
+                let rows = counted(grouped(contents.rows), "row");
+                let tables = counted(contents.tables, "table");
                 print_line(&format!(
                     "restored to {}, the time of the last change: {rows} in {tables} (including streams)",
                     PointInTime(plan.last_change_us)

@@ -78,7 +78,8 @@ impl Schema {
 impl Comparison {
     /// Prints and returns the migration statements. Returns `None` if there is nothing to change.
     fn statements(&self, connection: &mut Connection) -> Result<Option<String>> {
-        let (source, mut target) = (schema_file(&self.file)?, Catalog::default());
+        let source = schema_file(&self.file)?;
+        let mut target = Catalog::default();
         let warnings = source.extend(&mut target).map_err(|(file, error)| anyhow!("{file}: {error}"))?;
         warnings
             .iter()

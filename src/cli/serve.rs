@@ -59,7 +59,9 @@ impl Serve {
         start_logging("info", format.unwrap_or_else(|| LogFormat::of_invalid_config(self.file())))?;
         let mut config = config?;
         // A misspelled variable can be the reason that the node never finds its cluster, so warn first.
-        config.warnings.drain(..).for_each(|warning| tracing::warn!("{warning}"));
+        for warning in config.warnings.drain(..) {
+            tracing::warn!("{warning}");
+        }
         for Override { key, variable } in &config.overrides {
             tracing::info!(%key, %variable, "the environment overrides a configuration key");
         }
@@ -205,7 +207,8 @@ mod tests {
         let path = temporary.path().join("some.toml");
         std::fs::write(&path, "").unwrap();
         let creates = |data_dir: PathBuf, create| {
-            let (config, data_dir) = (Some(path.clone()), Some(data_dir));
+            let config = Some(path.clone());
+            let data_dir = Some(data_dir);
             let serve = Serve { config, data_dir, create, ..Serve::default() };
             serve.config().unwrap().create_data_dir
         };

@@ -227,7 +227,7 @@ fn tables(tables: &[TableStatus]) -> String {
 }
 
 fn procedures(procedures: &[ProcedureStatus]) -> String {
-    let mut called = Vec::from_iter(procedures.iter().filter(|procedure| procedure.calls() > 0));
+    let mut called: Vec<_> = procedures.iter().filter(|procedure| procedure.calls() > 0).collect();
     called.sort_by_key(|procedure| &procedure.name);
 
     let mut grid = Grid::new(&["procedure", ">calls", ">mean us", ">aborts", ">failures"]);

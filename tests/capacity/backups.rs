@@ -38,7 +38,8 @@ const POLICY: &str = r#"
     action = 'REVIEW'"#;
 
 fn prepare(partitions: u16, dynamic_sections: String) -> Server {
-    let (keys, sections) = ("compiled_schemas = false", "[snapshot]\ninline_bytes = 0\n");
+    let keys = "compiled_schemas = false";
+    let sections = "[snapshot]\ninline_bytes = 0\n";
     Server::prepare(&Settings { partitions, keys, sections, dynamic_sections, ..Settings::default() })
 }
 
@@ -129,9 +130,13 @@ fn data_files_are_copied_once_verified_and_repaired() {
     assert!(!reused.is_empty() && !new.is_empty() && reused.iter().all(|path| first[*path] == second[*path]));
 
     // Only the newest snapshots use the new files, so the restore falls back to the previous ones.
-    new.iter().for_each(|path| fs::write(path, "corrupt").unwrap());
+    for path in new.iter() {
+        fs::write(path, "corrupt").unwrap();
+    }
     assert_eq!(answers(&restore(&backup, 4, &[]), 30), expected);
-    reused.iter().for_each(|path| fs::remove_file(path).unwrap());
+    for path in reused.iter() {
+        fs::remove_file(path).unwrap();
+    }
     let output = server.command(&["restore", "copy"]).output().unwrap();
     assert!(String::from_utf8_lossy(&output.stderr).contains(".sst"), "{output:?}");
     let restored = restore(&back_up(&server), 4, &[]);
@@ -156,7 +161,8 @@ fn answers_survive_changing_the_partition_count() {
     };
     pay_and_flush(0..15);
     pay(&server, 15..20);
-    let (expected, until) = (answers(&server, 20), PointInTime(clock::wall_us()).to_string());
+    let expected = answers(&server, 20);
+    let until = PointInTime(clock::wall_us()).to_string();
     [20..25, 25..30, 30..35].into_iter().for_each(pay_and_flush);
 
     let wide = restore(backup.path(), 64, &["--until", &until]);

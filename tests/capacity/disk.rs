@@ -79,14 +79,16 @@ fn new_index_on_disk_rows_starts_a_flush() {
 
 #[test]
 fn acknowledged_decisions_survive_kills_during_flushes() {
-    let (mut server, mut count) = (Server::with(&settings()), 0);
+    let mut server = Server::with(&settings());
+    let mut count = 0;
     deploy(&server);
     for round in 0..5 {
         let address = server.http;
         let flusher = std::thread::spawn(move || {
             while http::post_json(address, "/api/v1/admin/snapshot", &json!({})).is_ok() {}
         });
-        let (before, first) = (data_files(&server), count);
+        let before = data_files(&server);
+        let first = count;
         wait::until(|| {
             pay(&server, count..count + 5);
             count += 5;
@@ -145,7 +147,8 @@ fn erasure_purges_the_data_files() {
     deploy(&server);
     // Compression leaves the first occurrence of a name intact, because it shares no substring with other
     // data.
-    let (erased, retained) = ("QzXwVuKjHgFy", "MnBpLoRtGcWe");
+    let erased = "QzXwVuKjHgFy";
+    let retained = "MnBpLoRtGcWe";
     for (id, account) in [erased, retained, erased].into_iter().enumerate() {
         succeed(&server, "/pay", &json!({ "account": format!("{account}!"), "id": id }));
         snapshot(&server);
@@ -174,7 +177,9 @@ fn lagging_and_wiped_members_fetch_data_files_and_take_over() {
         })
         .unwrap();
         pay(&cluster.nodes[leader], round * 20..round * 20 + 20);
-        (0..3).for_each(|_| snapshot(&cluster.nodes[leader]));
+        for _ in 0..3 {
+            snapshot(&cluster.nodes[leader]);
+        }
         cluster.nodes[follower].spawn();
         cluster.nodes[follower].wait_for_log(expected);
         cluster.leader();

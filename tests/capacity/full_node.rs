@@ -22,7 +22,8 @@ fn add_ballast(server: &Server, step: u32) -> Reply {
 /// Calls a procedure of `notes` with an idempotency key, and returns the HTTP status.
 fn note(server: &Server, verb: &str, id: u32) -> u16 {
     let headers = format!("Content-Type: application/json\r\nIdempotency-Key: {id}");
-    let (path, body) = (format!("/api/v1/procedures/NOTES.{verb}"), json!({ "parameters": [id] }));
+    let path = format!("/api/v1/procedures/NOTES.{verb}");
+    let body = json!({ "parameters": [id] });
     http::post_with(server.http, &path, &headers, &body.to_string()).unwrap().status
 }
 
@@ -59,7 +60,9 @@ fn low_disk_node_accepts_only_deletes_and_compacts() {
     let mut server =
         Server::with(&Settings { sections: "[limits]\ndisk_free_bytes = 1", ..Settings::default() });
     assert_eq!((server.http_sql(BALLAST).status, note(&server, "insert", 1)), (200, 200));
-    (0..5).for_each(|step| assert_eq!(add_ballast(&server, step).status, 200));
+    for step in 0..5 {
+        assert_eq!(add_ballast(&server, step).status, 200);
+    }
     server.kill();
     server.change_config("disk_free_bytes = 1", "disk_free_bytes = '1000000GiB'");
     server.restart();

@@ -44,15 +44,18 @@ impl ReplySink for Replies {
 fn uncommitted_changes_reach_no_reply_in_any_partition() {
     let files = vec![("pay.toml".into(), POLICY.into()), ("schema.sql".into(), SCHEMA.into())];
     let registry = Arc::new(Registry::new().pack(&PackDef { name: "p".into(), files }).unwrap());
-    let mut stores = Vec::from_iter((0..8).map(|_| Store::new(registry.catalog().clone())));
+    let mut stores: Vec<_> = (0..8).map(|_| Store::new(registry.catalog().clone())).collect();
     lists::deploy(&mut [&mut stores[0]], &tollgate_rules::lists_of(registry.catalog()), 0).unwrap();
     stores[0].take_effects();
-    let (mut engine, mut log, ring) =
-        (leading_with_stores(&registry, stores), ManualLog::default(), Ring::new(8));
+    let mut engine = leading_with_stores(&registry, stores);
+    let mut log = ManualLog::default();
+    let ring = Ring::new(8);
     assert_ne!(ring.partition_of_int(1), 0);
     let run = |engine: &mut Engine, name, target, bytes: &Vec<u8>| {
-        let (procedure, sink) = (registry.find(name).unwrap(), Arc::new(Replies::default()));
-        let (payload_kind, parameters) = (PayloadKind::Parameters, 0..bytes.len() as u32);
+        let procedure = registry.find(name).unwrap();
+        let sink = Arc::new(Replies::default());
+        let payload_kind = PayloadKind::Parameters;
+        let parameters = 0..bytes.len() as u32;
         let calls =
             vec![Call { handle: 0, procedure, target, payload_kind, parameters, idempotency_key: None }];
         let batch =
@@ -61,7 +64,9 @@ fn uncommitted_changes_reach_no_reply_in_any_partition() {
         engine.run_queued(1);
         move || sink.0.lock().clone()
     };
-    let (mut change, mut event, home) = (Vec::new(), Vec::new(), Target::Partition(ring.partition_of_int(1)));
+    let mut change = Vec::new();
+    let mut event = Vec::new();
+    let home = Target::Partition(ring.partition_of_int(1));
     ListChange { list: "banned".into(), put: Vec::new(), remove: vec!["1".into()] }.write(&mut change);
     let mut writer = ParamWriter::new(&mut event);
     writer.put_i64(1);

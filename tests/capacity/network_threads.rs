@@ -38,7 +38,9 @@ fn eight_executors_get_four_network_threads() {
     assert_eq!(responding_threads(&server, &server), 4);
     // Every thread reaches the group coordinator.
     let mut clients = [(); 4].map(|()| KafkaClient::connect(&server));
-    clients.iter_mut().for_each(|client| client.commit("readers", "FRAUD", &[(0, 0)]));
+    for client in clients.iter_mut() {
+        client.commit("readers", "FRAUD", &[(0, 0)]);
+    }
     assert!(server.stop().success());
 }
 

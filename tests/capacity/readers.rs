@@ -105,7 +105,9 @@ impl Pair {
             Json::Object(fields) => {
                 // A case ID derives from the time of its first decision.
                 fields.retain(|name, _| !["age_ms", "cursor", "case_id"].contains(&name.as_str()));
-                fields.values_mut().for_each(|value| self.hide_clock(value));
+                for value in fields.values_mut() {
+                    self.hide_clock(value);
+                }
             }
             _ => {}
         }
@@ -113,7 +115,9 @@ impl Pair {
 
     fn compare(&self, path: &str, body: &Json) -> Json {
         let mut answers = [&self.memory, &self.disk].map(|server| succeed(server, path, body));
-        answers.iter_mut().for_each(|answer| self.hide_clock(answer));
+        for answer in answers.iter_mut() {
+            self.hide_clock(answer);
+        }
         assert!(answers[0] == answers[1], "{path} {body}\nmemory: {}\ndisk:   {}", answers[0], answers[1]);
         answers[0].take()
     }
@@ -142,14 +146,18 @@ impl Pair {
 
 #[test]
 fn answers_do_not_depend_on_flushes_or_crashes() {
-    let (now_us, mut random, mut events) = (clock::wall_us(), SmallRng::seed_from_u64(1), Vec::new());
+    let now_us = clock::wall_us();
+    let mut random = SmallRng::seed_from_u64(1);
+    let mut events = Vec::new();
     let mut pair = Pair { memory: start(""), disk: start_tiered(), started: iso(now_us) };
     let minute = |number: usize| iso(now_us + (number as i64 - 1000) * MINUTE_US);
     for round in 0..4 {
         for number in round * 30..(round + 1) * 30 {
             let account = format!("a{}", random.random_range(0..8));
-            let (device, cents) = (random.random_range(0..9), random.random_range(1..100));
-            let (id, at) = (format!("p{number}"), minute(number + random.random_range(0..10)));
+            let device = random.random_range(0..9);
+            let cents = random.random_range(1..100);
+            let id = format!("p{number}");
+            let at = minute(number + random.random_range(0..10));
             events.push(json!({ "account": account, "id": id, "at": at, "device": device, "cents": cents }));
             pair.compare("/pay", &events[number]);
             let earlier = random.random_range(0..=number);
@@ -203,12 +211,16 @@ fn event(id: &str, at_us: i64) -> Json {
 
 #[test]
 fn failed_reads_are_errors_and_apply_nothing() {
-    let (mut server, at_us) = (start_tiered(), clock::wall_us() - MINUTE_US);
+    let mut server = start_tiered();
+    let at_us = clock::wall_us() - MINUTE_US;
     succeed(&server, "/pay", &event("first", at_us));
     flush(&server);
     // Zeroing the files makes every uncached read fail its checksum.
-    let files = Vec::from_iter(data_files(&server).into_iter().map(|path| (fs::read(&path).unwrap(), path)));
-    files.iter().for_each(|(bytes, path)| fs::write(path, vec![0; bytes.len()]).unwrap());
+    let files: Vec<_> =
+        data_files(&server).into_iter().map(|path| (fs::read(&path).unwrap(), path)).collect();
+    for (bytes, path) in files.iter() {
+        fs::write(path, vec![0; bytes.len()]).unwrap();
+    }
     let mut config = ClientConfig::new();
     let producer: BaseProducer = config.set("bootstrap.servers", server.kafka.to_string()).create().unwrap();
     let record = event("produced", at_us + 1).to_string();
@@ -230,7 +242,9 @@ fn failed_reads_are_errors_and_apply_nothing() {
     assert!(report["error"].to_string().contains("disk tier"), "{report}");
     assert!(producer.flush(std::time::Duration::from_secs(1)).is_err(), "the record was acknowledged");
 
-    files.iter().for_each(|(bytes, path)| fs::write(path, bytes).unwrap());
+    for (bytes, path) in files.iter() {
+        fs::write(path, bytes).unwrap();
+    }
     producer.flush(wait::TIMEOUT).unwrap();
     server.kill();
     server.restart();

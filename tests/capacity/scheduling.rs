@@ -56,7 +56,8 @@ fn step(tx: &mut MultiTx<'_>, id: i64, other: i64, step: i64) -> Result<i64, Abo
 /// Declares the first `count` parameters as a procedure's keys.
 fn with_keys(procedure: Procedure, count: usize) -> Procedure {
     procedure.with_footprint(move |ring, parameters| {
-        let (mut reader, mut footprint) = (ParamReader::new(parameters).ok()?, Footprint::default());
+        let mut reader = ParamReader::new(parameters).ok()?;
+        let mut footprint = Footprint::default();
         for _ in 0..count {
             footprint.add_integer(ring, reader.take_integer()?);
         }
@@ -92,7 +93,8 @@ struct Harness {
 
 impl Harness {
     fn new() -> Harness {
-        let (registry, (log, sink)) = (registry(Vec::new()), Default::default());
+        let registry = registry(Vec::new());
+        let (log, sink) = Default::default();
         Harness { engine: leading(&registry, PARTITIONS), registry, ring: Ring::new(PARTITIONS), log, sink }
     }
 
@@ -112,7 +114,8 @@ impl Harness {
             parameters: 0..bytes.len() as u32,
             idempotency_key: None,
         }];
-        let (sink, bytes) = (self.sink.clone(), bytes.into());
+        let sink = self.sink.clone();
+        let bytes = bytes.into();
         let batch = Batch { sink, received_us: 0, bytes, calls, shortage: None };
         self.engine.submit(Submission::new(batch, &self.registry, &self.ring, false));
     }
@@ -134,8 +137,11 @@ impl Harness {
 
 #[test]
 fn restarted_calls_keep_their_order_and_share_a_round() {
-    let (mut harness, keys) = (Harness::new(), Vec::from_iter((0..PARTITIONS).map(key)));
-    (0..40).for_each(|step| harness.submit("Unforeseen", [keys[0], keys[step % 8], step as i64], 0));
+    let mut harness = Harness::new();
+    let keys: Vec<_> = (0..PARTITIONS).map(key).collect();
+    for step in 0..40 {
+        harness.submit("Unforeseen", [keys[0], keys[step % 8], step as i64], 0);
+    }
     harness.engine.run_queued(1);
     harness.engine.flush(&mut harness.log, true);
     assert_eq!((harness.log.due.len(), harness.engine.counters.restarts), (1, 35));
@@ -177,7 +183,8 @@ fn job_that_outlives_its_epoch_is_rolled_back() {
 
 #[test]
 fn queue_behind_long_call_is_bounded_and_spares_other_partitions() {
-    let (mut harness, id) = (Harness::new(), key(0));
+    let mut harness = Harness::new();
+    let id = key(0);
     harness.submit("Unforeseen", [id, id, 0], 0);
     let mut deferred = harness.start();
     harness.engine.finish(&mut deferred);
@@ -185,7 +192,9 @@ fn queue_behind_long_call_is_bounded_and_spares_other_partitions() {
     assert!(long.long_call().is_some(), "a new procedure starts as a long call");
     harness.sink = Arc::default();
     harness.submit("Step", [id, id, 1], 0);
-    (0..4).for_each(|_| harness.submit("Step", [id, id, 2], limits::LONG_CALL_WAITING_BYTES_MAX / 4));
+    for _ in 0..4 {
+        harness.submit("Step", [id, id, 2], limits::LONG_CALL_WAITING_BYTES_MAX / 4);
+    }
     harness.submit("Step", [key(1), key(2), 0], 0);
     assert!(!harness.engine.is_full());
     assert_eq!(harness.settle(), (1, vec![FailureKind::Unavailable]));

@@ -146,7 +146,8 @@ fn strictly_serializable_under_network_faults() {
     run_bank(cluster, failovers().max(5), |cluster, round, wait_for_writes| {
         let leader = cluster.leader();
         let [one, other] = [1, 2].map(|offset| (leader + offset) % 3);
-        let (outbound, inbound) = ([(leader, one), (leader, other)], [(one, leader), (other, leader)]);
+        let outbound = [(leader, one), (leader, other)];
+        let inbound = [(one, leader), (other, leader)];
         let (cuts, is_deposed) = match round % 5 {
             0 => ([outbound, inbound].concat(), true),
             1 => (outbound.to_vec(), true),
@@ -173,7 +174,8 @@ fn strictly_serializable_under_disk_and_clock_faults() {
         Cluster::start(&faults::settings()),
         failovers().max(FAULTS.len()),
         |cluster, round, wait_for_writes| {
-            let (leader, fault) = (cluster.leader(), FAULTS[round % FAULTS.len()]);
+            let leader = cluster.leader();
+            let fault = FAULTS[round % FAULTS.len()];
             faults::set(&cluster.nodes[leader], fault);
             cluster.wait_for_successor(leader);
             wait_for_writes();
@@ -195,10 +197,13 @@ fn strictly_serializable_under_disk_and_clock_faults() {
 /// waits for more writes to commit.
 fn run_bank(mut cluster: Cluster, rounds: usize, inject_fault: impl Fn(&mut Cluster, usize, &dyn Fn())) {
     cluster.nodes[0].volt_sql(SCHEMA);
-    (0..ACCOUNTS)
-        .for_each(|id| drop(cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)"))));
+    for id in 0..ACCOUNTS {
+        drop(cluster.nodes[0].volt_sql(&format!("INSERT INTO accounts VALUES ({id}, 0)")));
+    }
     cluster.nodes[0].volt_sql("INSERT INTO tally VALUES (0, 0)");
-    let (clock, done, should_stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
+    let clock = AtomicU64::new(1);
+    let done = AtomicU64::new(0);
+    let should_stop = AtomicBool::new(false);
     let client = |node: SocketAddr, reads: bool| {
         let mut calls = Vec::new();
         for turn in (0_u64..).take_while(|_| !should_stop.load(SeqCst)) {
@@ -277,7 +282,8 @@ fn inject_fault(cluster: &mut Cluster, round: usize, wait_for_writes: &dyn Fn())
 fn check(calls: &[&Call], journal: &[i64]) {
     let mut states = vec![vec![0; ACCOUNTS as usize]];
     for &transfer in journal {
-        let (mut balances, [from, to]) = (states[states.len() - 1].clone(), parties(transfer as u64));
+        let mut balances = states[states.len() - 1].clone();
+        let [from, to] = parties(transfer as u64);
         balances[from as usize] -= transfer;
         balances[to as usize] += transfer;
         states.push(balances);

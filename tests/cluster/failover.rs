@@ -59,7 +59,9 @@ fn idempotent_retries_survive_failover_and_minority_rejects_calls() {
     let leader = cluster.leader();
     assert_eq!(cluster.nodes[leader].volt_sql("SELECT COUNT(*) FROM card_events"), Some(Value::BigInt(2)));
 
-    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].kill());
+    for offset in 1..3 {
+        cluster.nodes[(leader + offset) % 3].kill();
+    }
     let isolated = &cluster.nodes[leader];
     let read = isolated.connect().call("CARDS.select", &[Value::Integer(1)]).unwrap();
     // The read must fail because it could be stale. Its outcome is reported as unknown if it shares a block
@@ -110,7 +112,9 @@ fn isolated_leader_does_not_serve_cached_metadata() {
     let sessions = [(); 2].map(|()| PostgresClient::connect(node.postgres));
     let mut connection = node.connect();
     // The leader cannot rule out that the followers have elected a new leader and changed the schema.
-    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
+    for offset in 1..3 {
+        cluster.nodes[(leader + offset) % 3].pause();
+    }
     let post = |path, body| http::post_json(node.http, path, body);
     std::thread::scope(|scope| {
         let replies = [
@@ -134,7 +138,8 @@ fn hand_over_during(procedure: &'static str) -> (Cluster, usize) {
     let sections = "[procedures]\ntime_limit_ms = 3_600_000\n";
     let mut cluster = Cluster::start(&Settings { sections, ..Settings::example("every_type") });
     let former = cluster.leader();
-    let (node, mut connection) = (&cluster.nodes[former], cluster.nodes[former].connect());
+    let node = &cluster.nodes[former];
+    let mut connection = cluster.nodes[former].connect();
     std::thread::spawn(move || connection.call(procedure, &[Value::Integer(1)]));
     wait::until(|| is_running(node, procedure).then_some(())).expect("the call is reported as long-running");
     transfer(node, &((former + 1) % 3).to_string());

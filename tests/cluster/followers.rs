@@ -65,8 +65,8 @@ fn newly_joined_node_requires_authentication() {
     let created = cluster.nodes[leader].post("/api/v1/users/ann", user);
     assert!(created.status < 300, "{}", created.body);
     let node = &mut cluster.nodes[(leader + 1) % 3];
-    let (headers, body) =
-        ("Content-Type: application/json\r\nMax-Age-Ms: 3600000", r#"{"sql": "SELECT * FROM cards"}"#);
+    let headers = "Content-Type: application/json\r\nMax-Age-Ms: 3600000";
+    let body = r#"{"sql": "SELECT * FROM cards"}"#;
     // Users are reloaded five times per second, so a single join could miss the race.
     for _ in 0..4 {
         node.kill();

@@ -48,7 +48,9 @@ fn volt(node: &Server, name: &'static str, params: Vec<u8>, depth: i64, batch_ro
     let mut connection = RawConnection::open(node.volt);
     Box::new(move || {
         let call = Invocation { batch: batch_rows.is_some(), ..Invocation::new(name, 7, &params) };
-        (0..depth).for_each(|_| connection.send(&call));
+        for _ in 0..depth {
+            connection.send(&call);
+        }
         for _ in 0..depth {
             let (handle, response) = connection.receive();
             assert!(handle == 7 && response.is_success(), "{name}: {}", response.status_text);
@@ -70,8 +72,8 @@ fn post(address: SocketAddr, path: &'static str, body: String) -> Deposit {
 
 /// Returns a client of each kind, for consecutive cards.
 fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
-    let (header, mut rows) =
-        (TableHeader::new(["A", "B", "C"].map(|name| (name, Type::Integer))), Vec::new());
+    let header = TableHeader::new(["A", "B", "C"].map(|name| (name, Type::Integer)));
+    let mut rows = Vec::new();
     let mut table = TableWriter::new(&mut rows, &header);
     (0..5).for_each(|_| _ = table.row(|row| _ = row.put_i32(card + 1).put_i32(1).put_i32(4)));
     table.finish();
@@ -106,9 +108,11 @@ fn deposits(node: &Server, card: i32) -> [Deposit; 6] {
 /// have some. Asserts that no client sees an error and that each deposit is applied once.
 fn assert_invisible(mut cluster: Cluster, fault: impl FnOnce(&mut Cluster, usize)) {
     load(&cluster.nodes[0]);
-    let (leader, stop) = (cluster.leader(), Arc::new(AtomicBool::new(false)));
+    let leader = cluster.leader();
+    let stop = Arc::new(AtomicBool::new(false));
     let start = |mut deposit: Deposit| {
-        let (cents, stop) = (Arc::new(AtomicI64::new(0)), stop.clone());
+        let cents = Arc::new(AtomicI64::new(0));
+        let stop = stop.clone();
         let total = cents.clone();
         let work = move || {
             while !stop.load(Relaxed) {

@@ -62,7 +62,9 @@ fn outdated_or_incompatible_schema_files_leave_schema_unchanged() {
         let ddl = format!("CREATE TABLE own (id INTEGER NOT NULL, name {name}, PRIMARY KEY (id));");
         fs::write(node.data_directory().with_file_name("own.sql"), ddl).unwrap();
     };
-    cluster.nodes.iter().for_each(|node| declare(node, "VARCHAR(2)"));
+    for node in cluster.nodes.iter() {
+        declare(node, "VARCHAR(2)");
+    }
     cluster.bootstrap();
     assert!(cluster.nodes[1].stop().success());
     declare(&cluster.nodes[1], "VARCHAR(20)");
@@ -111,13 +113,16 @@ fn pending_pack_files_do_not_replace_later_deployment() {
         transfer(&cluster.nodes[0], leader);
         cluster.nodes[0].post_ok("/visit", &json!({ "k": 1 }))["action"].clone()
     };
-    cluster.nodes.iter().for_each(|node| drop(write(pack_directory(node), "PASS")));
+    for node in cluster.nodes.iter() {
+        drop(write(pack_directory(node), "PASS"));
+    }
     cluster.bootstrap();
 
     restart_with_action(&mut cluster, 1, "REVIEW");
     cluster.leader();
     let elsewhere = tempfile::tempdir().unwrap();
-    let (node, pack) = (&cluster.nodes[0], write(elsewhere.path().join("limit"), "BLOCK"));
+    let node = &cluster.nodes[0];
+    let pack = write(elsewhere.path().join("limit"), "BLOCK");
     let deployed =
         node.command(&["rules", "deploy", &pack, "--http", &node.http.to_string()]).output().unwrap();
     assert!(deployed.status.success(), "{deployed:?}");
@@ -149,7 +154,8 @@ fn pending_pack_files_do_not_replace_later_deployment() {
 
 #[test]
 fn export_starts_without_failover_once_all_nodes_configure_it() {
-    let (mut cluster, lake) = (Cluster::start(&Settings::default()), tempfile::tempdir().unwrap());
+    let mut cluster = Cluster::start(&Settings::default());
+    let lake = tempfile::tempdir().unwrap();
     load(&cluster.nodes[0]);
     let recharge = json!({ "parameters": { "card_id": 1, "amount": 100, "station_id": 4 } });
     cluster.nodes[0].post_ok("/api/v1/procedures/RechargeCard", &recharge);
@@ -188,7 +194,8 @@ fn producer_and_consumer_group_survive_failovers() {
     config.set("topic.metadata.refresh.interval.ms", "2000");
     let consumer: BaseConsumer = config.create().unwrap();
     consumer.subscribe(&["CARD_ALERT_EXPORT"]).unwrap();
-    let (mut read, failovers) = (BTreeSet::new(), failovers());
+    let mut read = BTreeSet::new();
+    let failovers = failovers();
     for round in 1..=failovers {
         for card in (1..=CARDS).cycle().take(RECORDS) {
             producer.send(BaseRecord::<(), _>::to("RECHARGE").payload(&format!("{card},1,4"))).unwrap();
@@ -222,7 +229,9 @@ fn isolated_leader_does_not_report_end_offsets() {
     };
     assert!(returns_offset());
     // The leader cannot rule out that the followers have elected a new leader.
-    (1..3).for_each(|offset| cluster.nodes[(leader + offset) % 3].pause());
+    for offset in 1..3 {
+        cluster.nodes[(leader + offset) % 3].pause();
+    }
     assert!(!returns_offset());
 }
 

@@ -101,9 +101,10 @@ fn ddl_and_deployments_wait_for_all_members_to_upgrade() {
     }
     cluster.nodes[..2].iter_mut().for_each(Server::spawn);
     cluster.nodes[..2].iter_mut().for_each(Server::wait_until_healthy);
-    let (node, upgrade_notice) =
-        (&cluster.nodes[0], "is not active until these nodes are upgraded or removed: 2");
-    let (http, volt) = (node.http.to_string(), node.volt.to_string());
+    let node = &cluster.nodes[0];
+    let upgrade_notice = "is not active until these nodes are upgraded or removed: 2";
+    let http = node.http.to_string();
+    let volt = node.volt.to_string();
     assert!(run_failing(node, &["rules", "deploy", PACK, "--http", &http]).contains(upgrade_notice));
     assert!(run_failing(node, &["call", "--server", &volt, "@AdHoc", DDL]).contains(upgrade_notice));
     let status = status_of(node);
@@ -157,15 +158,20 @@ fn stale_copy_of_member_directory_is_detected() {
     cluster.nodes[0].volt_sql("CREATE TABLE t (id INTEGER)");
     let leader = cluster.leader();
     let [absent, copied] = [1, 2].map(|offset| (leader + offset) % 3);
-    let (directory, old) = (cluster.nodes[copied].data_directory(), scratch.path().join("old"));
+    let directory = cluster.nodes[copied].data_directory();
+    let old = scratch.path().join("old");
     let copy =
         |from: &Path, to: &Path| programs::run(Command::new("cp").arg("-pR").arg(from.join(".")).arg(to));
     cluster.nodes[copied].kill();
     copy(&directory, &old);
     cluster.nodes[copied].restart();
     cluster.nodes[absent].kill();
-    (0..20).for_each(|id| drop(cluster.nodes[leader].volt_sql(&format!("INSERT INTO t VALUES ({id})"))));
-    [leader, copied].into_iter().for_each(|node| cluster.nodes[node].kill());
+    for id in 0..20 {
+        drop(cluster.nodes[leader].volt_sql(&format!("INSERT INTO t VALUES ({id})")));
+    }
+    for node in [leader, copied] {
+        cluster.nodes[node].kill();
+    }
 
     // Files that exist in both directories are overwritten in place.
     fs::remove_dir_all(directory.join("log")).unwrap();
@@ -178,8 +184,12 @@ fn stale_copy_of_member_directory_is_detected() {
     // A real volume snapshot would preserve this file's creation time, but the test's copy does not. Remove
     // the file so that the node cannot use it to detect the copy.
     fs::remove_file(directory.join("birth")).unwrap();
-    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].spawn());
-    [absent, copied].into_iter().for_each(|node| cluster.nodes[node].wait_until_healthy());
+    for node in [absent, copied] {
+        cluster.nodes[node].spawn();
+    }
+    for node in [absent, copied] {
+        cluster.nodes[node].wait_until_healthy();
+    }
     assert!(run_failing(&cluster.nodes[leader], &["serve"]).contains("the leader has replaced entry"));
 }
 
@@ -321,7 +331,9 @@ fn certificates(directory: &Path) -> String {
     let certificate =
         CertificateParams::new(["127.0.0.1".to_string()]).unwrap().signed_by(&key, &authority).unwrap();
     let files = [("certificate", certificate.pem()), ("key", key.serialize_pem()), ("ca", authority.pem())];
-    files.iter().for_each(|(name, pem)| fs::write(directory.join(name), pem).unwrap());
+    for (name, pem) in files.iter() {
+        fs::write(directory.join(name), pem).unwrap();
+    }
     files.map(|(name, _)| format!("tls.{name} = {:?}\n", directory.join(name))).concat()
 }
 

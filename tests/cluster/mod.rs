@@ -18,7 +18,9 @@ const CARDS: i32 = 20;
 fn load(node: &Server) {
     line::load(node);
     let mut connection = node.connect();
-    (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 100_000));
+    for card in 1..=CARDS {
+        line::new_card(&mut connection, card, 100_000);
+    }
 }
 
 /// Starts a tap workload through all nodes that records each acknowledged decision.

@@ -67,7 +67,8 @@ fn full_output_pipe_blocks_neither_calls_nor_panics_nor_exits() {
 
 #[test]
 fn status_reports_only_the_named_node() {
-    let (named, other) = (Server::start(), Server::start());
+    let named = Server::start();
+    let other = Server::start();
     let [http, volt, other_volt] = [named.http, named.volt, other.volt].map(|address| address.to_string());
     for option in [["--http", http.as_str()], ["--server", volt.as_str()]] {
         let output = named.command(&["status"]).args(option).output().unwrap();

@@ -12,7 +12,8 @@ use std::{fs, process::Command};
 #[test]
 fn commands_reach_only_the_named_node() {
     let settings = Settings { partitions: 1, keys: "compiled_schemas = false", ..Settings::default() };
-    let (named, mut other) = (Server::with(&settings), Server::prepare(&settings));
+    let named = Server::with(&settings);
+    let mut other = Server::prepare(&settings);
     // A restored copy has the same database ID and host ID as the original.
     let directory = tempfile::tempdir().unwrap();
     let [backup, copy] = ["backup", "copy"].map(|name| directory.path().join(name).display().to_string());
@@ -25,7 +26,8 @@ fn commands_reach_only_the_named_node() {
         |variable: &str, arguments: &[&str]| outcome(named.command(arguments).env("TOLLGATE_URL", variable));
     assert_eq!(run(&url, &["sql", "CREATE TABLE marker (id INTEGER)"]).code, 0);
 
-    let (volt, port) = (named.volt.to_string(), named.volt.port().to_string());
+    let volt = named.volt.to_string();
+    let port = named.volt.port().to_string();
     let list = format!("http://127.0.0.1:1, {url},{other_url}");
     for (variable, options) in [
         (list.as_str(), &[][..]),
@@ -88,7 +90,8 @@ fn flags_override_the_environment_and_logs_are_json() {
                  TOLLGATE_USERS_0_ROLES=admin TOLLGATE_USERS_0_PASSWORD=491827364550918273";
     let mut server = Server::prepare(&Settings { shell, ..Settings::default() });
     server.arguments.extend(["--log-format=json".to_string(), format!("--http-port={}", server.http.port())]);
-    (server.credentials.user, server.credentials.password) = ("ann".into(), "491827364550918273".into());
+    server.credentials.user = "ann".into();
+    server.credentials.password = "491827364550918273".into();
     server.restart();
     let status = outcome(&mut server.command(&["status", "--json", "--url", &server.http.to_string()]));
     assert_eq!((status.code, status.json()["health"]["partitions"].as_array().unwrap().len()), (0, 1));

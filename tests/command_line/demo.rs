@@ -46,7 +46,8 @@ fn simulators_keep_running_after_authentication_is_enabled() {
     for (kind, failures) in
         [("demo --cards 300 --rate 500", "errors"), ("demo payments --rate 50 --history-days 0", "failed")]
     {
-        let (directory, http) = (tempfile::tempdir().unwrap(), free_address());
+        let directory = tempfile::tempdir().unwrap();
+        let http = free_address();
         let line = format!("{kind} --volt-port 0 --kafka-port 0 --http-port {} --json", http.port());
         let arguments: Vec<&str> = line.split(' ').collect();
         let mut demo = command(directory.path(), &arguments);
@@ -111,7 +112,8 @@ fn cluster_demo_survives_leader_kill() {
     let mut demo = super::command(directory.path(), &arguments.split(' ').collect::<Vec<_>>());
     demo.stdin(std::fs::File::open(keys).unwrap()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut demo = demo.spawn().unwrap();
-    let (mut err, mut is_stopping) = (String::new(), false);
+    let mut err = String::new();
+    let mut is_stopping = false;
     for line in BufReader::new(demo.stderr.take().unwrap()).lines().map(Result::unwrap) {
         let has_decisions = line.starts_with("leader: ") && !line.contains("; 0 decisions");
         if has_decisions && err.contains(" killed; restoring it") && !is_stopping {

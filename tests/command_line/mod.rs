@@ -25,7 +25,7 @@ impl Outcome {
     /// Parses standard output, which must be a single line of JSON.
     fn json(&self) -> Value {
         assert_eq!(self.out.lines().count(), 1, "expected one line of output: {self:?}");
-        serde_json::from_str(&self.out).unwrap_or_else(|e| panic!("{e} in {self:?}"))
+        serde_json::from_str(&self.out).unwrap_or_else(|error| panic!("{error} in {self:?}"))
     }
 }
 

@@ -32,7 +32,8 @@ fn generated_project_builds_and_passes_its_test() {
         serde_json::from_str(&cargo(&["metadata", "--no-deps", "--format-version=1"])).unwrap();
     let target = |member: &str| metadata["packages"][0]["targets"][0][member].as_str().unwrap();
 
-    let (libraries, tests) = (std::env::current_exe().unwrap().with_file_name(""), project.join("tests"));
+    let libraries = std::env::current_exe().unwrap().with_file_name("");
+    let tests = project.join("tests");
     let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
     rustc
         .args(["--test", "-Dwarnings", "--edition", target("edition"), target("src_path"), "-o"])

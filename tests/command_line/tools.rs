@@ -138,7 +138,8 @@ struct Fixture {
 impl Fixture {
     /// Runs a command against the server.
     fn run(&self, arguments: &[&str]) -> Outcome {
-        let (volt, http) = (self.server.volt.to_string(), self.server.http.to_string());
+        let volt = self.server.volt.to_string();
+        let http = self.server.http.to_string();
         let mut all = arguments.to_vec();
         if arguments[0] != "stream" {
             all.extend(["--server", &volt]);

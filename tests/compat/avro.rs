@@ -194,7 +194,8 @@ fn nested_records_reach_tables_and_policies_in_every_format() {
         std::fs::write(pack.join(format!("{format}.toml")), policy).unwrap();
     }
     std::fs::write(pack.join("schema.sql"), schema).unwrap();
-    let (keys, shell) = ("token_key_file = 'key'", "echo a-key-that-is-long-enough-for-tokens >key");
+    let keys = "token_key_file = 'key'";
+    let shell = "echo a-key-that-is-long-enough-for-tokens >key";
     let registry = Server::start();
     let dynamic_sections = format!("[schema_registry]\nurl = 'http://{}'\n", registry.http);
     let server =

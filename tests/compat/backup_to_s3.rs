@@ -77,7 +77,8 @@ impl Store {
 
     /// Restores to `until_us`, or to the latest backup, and returns the number of rows.
     fn restored_rows(&self, prefix: &str, until_us: Option<i64>) -> u64 {
-        let (target, data) = (self.target(prefix), tempfile::tempdir_in(&self.directory).unwrap());
+        let target = self.target(prefix);
+        let data = tempfile::tempdir_in(&self.directory).unwrap();
         let archive = Archive::open(&*target).unwrap();
         let restorable = Restorable::verify(&archive, until_us, &mut ()).unwrap();
         assert_eq!(restorable.corrupt, Vec::<String>::new());
@@ -159,12 +160,15 @@ fn s3_backups_are_restorable_after_faults() {
 
 fn kill_command_at_each_step(store: &Store) {
     let server = Server::with(&Settings { partitions: 2, sections: SMALL_SEGMENTS, ..Settings::default() });
-    let (mut cards, http, location) = (Cards::default(), server.http.to_string(), "s3://copies/by hand");
+    let mut cards = Cards::default();
+    let http = server.http.to_string();
+    let location = "s3://copies/by hand";
     let backup = || store.command(&server, &["backup", "--to", location, "--http", &http]);
     let (first_us, _) = cards.add(&server);
     programs::run(&mut backup());
     // The steps cover uploading the log, snapshots and manifest, and deleting the previous backup.
-    let (mut restored, mut was_complete) = (1, Vec::new());
+    let mut restored = 1;
+    let mut was_complete = Vec::new();
     for step in 1..=6 {
         let (_, rows) = cards.add(&server);
         snapshot(&server);
@@ -203,7 +207,8 @@ fn kill_command_at_each_step(store: &Store) {
 }
 
 fn kill_node_at_each_step(store: &Store) {
-    let (mut server, mut cards) = (Server::prepare(&store.settings("killed", "1h")), Cards::default());
+    let mut server = Server::prepare(&store.settings("killed", "1h"));
+    let mut cards = Cards::default();
     // Kill the node during its first backup.
     store.gate("hold/1");
     server.restart();
@@ -247,7 +252,8 @@ fn kill_node_at_each_step(store: &Store) {
 }
 
 fn recover_from_outage_and_bad_credentials(store: &Store) {
-    let (server, mut cards) = (Server::with(&store.settings("away", "1h")), Cards::default());
+    let server = Server::with(&store.settings("away", "1h"));
+    let mut cards = Cards::default();
     wait_for_backup(&server);
     store.gate("away");
     wait_for_error(&server, "503 ServiceUnavailable");
@@ -276,7 +282,8 @@ fn recover_from_outage_and_bad_credentials(store: &Store) {
 
 fn continue_after_failover(store: &Store) {
     let mut cluster = Cluster::start(&Settings { sections: "", ..store.settings("cluster", "1h") });
-    let (mut cards, first) = (Cards::default(), cluster.leader());
+    let mut cards = Cards::default();
+    let first = cluster.leader();
     let mut restore_points = vec![cards.add(&cluster.nodes[first])];
     wait_for_leaders_backup(&cluster.nodes);
     // The first leader acknowledges this insert but cannot back it up.
@@ -294,7 +301,8 @@ fn continue_after_failover(store: &Store) {
 }
 
 fn delete_expired_backups(store: &Store) {
-    let (mut server, mut cards) = (Server::with(&store.settings("short", "200ms")), Cards::default());
+    let mut server = Server::with(&store.settings("short", "200ms"));
+    let mut cards = Cards::default();
     let target = store.target("short");
     let pieces = || target.list("pieces").unwrap().into_iter().map(|(name, _)| name);
     cards.add(&server);

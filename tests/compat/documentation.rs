@@ -28,7 +28,7 @@ struct Step {
 
 fn parse_steps(page: &str) -> Vec<Step> {
     let mut steps = Vec::new();
-    for pair in Vec::from_iter(page.split("```")).chunks_exact(2) {
+    for pair in page.split("```").collect::<Vec<_>>().chunks_exact(2) {
         let (language, block) = pair[1].split_once('\n').unwrap();
         for (instruction, redirect) in [("Create `", ">"), ("Append to `", ">>")] {
             let prose = pair[0].trim_end().strip_suffix("`:");
@@ -49,7 +49,7 @@ fn parse_steps(page: &str) -> Vec<Step> {
 
 /// Returns whether `output` contains the parts of `expected` in order, ignoring the amount of whitespace.
 fn output_matches(output: &str, expected: &str) -> bool {
-    let normalize = |text: &str| Vec::from_iter(text.split_whitespace()).join(" ");
+    let normalize = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
     let output = normalize(output);
     expected
         .split("...")

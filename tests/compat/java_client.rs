@@ -40,7 +40,9 @@ fn client_discovers_nodes_and_survives_rolling_restart() {
     let java = Java::compile(tools::JAVA_CLIENT_VERSIONS[0], &sources);
     let mut cluster = Cluster::start(&Settings::default());
     line::load(&cluster.nodes[0]);
-    (1..=20).for_each(|card| line::new_card(&mut cluster.nodes[0].connect(), card, 100_000));
+    for card in 1..=20 {
+        line::new_card(&mut cluster.nodes[0].connect(), card, 100_000);
+    }
     let mut command = java.start("RollingRestart");
     command.arg(cluster.nodes[1].volt.port().to_string()).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut client = command.spawn().unwrap();

@@ -94,7 +94,8 @@ fn check_logins(start: Launcher<'_>, extra_arguments: &[&str]) {
     let users_config = "[security]\nlogin_attempts = 1000\n\
         [[users]]\nname = 'alice'\npassword = 'alice-secret'\nroles = ['application']\n\
         [[users]]\nname = 'admin'\npassword = 'admin-secret'\nroles = ['admin']\n";
-    let (user, password) = ("admin".to_string(), "admin-secret".to_string());
+    let user = "admin".to_string();
+    let password = "admin-secret".to_string();
     let credentials = Credentials { user, password, ca_file: Some(signer.file()), certificate: None };
     let server = Server::with(&Settings {
         sections: users_config,

@@ -56,8 +56,8 @@ fn browser_login_accepts_each_code_once() {
             format!("GET {}", callback_url.strip_prefix("http://localhost:1").expect(&callback_url)),
         )
     };
-    let ((cookie, callback), (other_cookie, other_callback)) =
-        (begin("/console/cases"), begin("//elsewhere"));
+    let (cookie, callback) = begin("/console/cases");
+    let (other_cookie, other_callback) = begin("//elsewhere");
     let finish = |callback: &str, cookie: &str| Exchange::send(&server, 1, callback, &[cookie], "");
     assert_eq!(
         finish(&callback, &other_cookie).reply.status,

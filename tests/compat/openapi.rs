@@ -76,8 +76,8 @@ fn generated_python_client_makes_decisions() {
 #[ignore = "run by `cargo xtask nightly`"]
 fn generated_typescript_client_makes_decisions() {
     let project = Project::new(&["payments", "bank"]);
-    let (modules, directory) =
-        (tools::installed("openapi-js").join("node_modules"), project.directory.path());
+    let modules = tools::installed("openapi-js").join("node_modules");
+    let directory = project.directory.path();
     std::os::unix::fs::symlink(&modules, directory.join("node_modules")).unwrap();
     fs::copy(source("tests/openapi/client.mts"), directory.join("client.mts")).unwrap();
     let shell = |line: &str| project.run(Command::new("sh").args(["-c", line]));

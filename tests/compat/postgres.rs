@@ -37,8 +37,8 @@ fn psql_describes_catalog_objects() {
 #[test]
 fn pgjdbc_reads_metadata_and_runs_batches() {
     let jars = tools::installed("postgres-java");
-    let (java, (server, _)) =
-        (Java::compile_with(&jars, &tools::java_sources("tests/postgres/java")), start());
+    let java = Java::compile_with(&jars, &tools::java_sources("tests/postgres/java"));
+    let (server, _) = start();
     let url = format!("jdbc:postgresql://{}/tollgate?user=ann", server.postgres);
     for class in ["Batches", "Metadata"] {
         assert_eq!(programs::run(java.start(class).arg(&url)), "done\n");
@@ -48,7 +48,8 @@ fn pgjdbc_reads_metadata_and_runs_batches() {
 #[test]
 fn psycopg_sqlalchemy_pandas_and_adbc_read_and_reflect() {
     let directory = tools::installed("pyarrow");
-    let (mut python, (server, _)) = (tools::venv_python(&directory), start());
+    let mut python = tools::venv_python(&directory);
+    let (server, _) = start();
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/clients.py"));
     assert_eq!(programs::run(python.arg(url(&server))), "done\n");
 }
@@ -56,14 +57,16 @@ fn psycopg_sqlalchemy_pandas_and_adbc_read_and_reflect() {
 #[test]
 fn psycopg_asyncpg_pandas_and_adbc_load_data() {
     let directory = tools::installed("pyarrow");
-    let (mut python, (server, _)) = (tools::venv_python(&directory), start());
+    let mut python = tools::venv_python(&directory);
+    let (server, _) = start();
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/postgres/ingest.py"));
     assert_eq!(programs::run(python.arg(url(&server))), "done\n");
 }
 
 #[test]
 fn psql_copies_a_table_to_a_file_and_back() {
-    let ((server, mut client), directory) = (start(), tempfile::tempdir().unwrap());
+    let (server, mut client) = start();
+    let directory = tempfile::tempdir().unwrap();
     let mut rows = || client.query("SELECT * FROM accounts ORDER BY id");
     let expected = rows();
     for format in ["", "CSV HEADER", "(FORMAT binary)"] {
@@ -78,7 +81,8 @@ fn psql_copies_a_table_to_a_file_and_back() {
 
 /// Runs the differential tests, which start their own PostgreSQL server.
 fn compare_with_postgresql(arguments: impl IntoIterator<Item = impl AsRef<std::ffi::OsStr>>) {
-    let (mut python, server) = (tools::venv_python(&tools::installed("pyarrow")), Server::start());
+    let mut python = tools::venv_python(&tools::installed("pyarrow"));
+    let server = Server::start();
     python.args(["-B", &format!("{DIFFERENTIAL}/run.py"), &url(&server)]).args(arguments);
     let output = python.output().unwrap();
     let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);

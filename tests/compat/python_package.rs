@@ -8,7 +8,8 @@ const PACKAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/python");
 
 #[test]
 fn installed_package_passes_its_tests() {
-    let (environment, site) = (tools::installed("pyarrow"), tempfile::tempdir().unwrap());
+    let environment = tools::installed("pyarrow");
+    let site = tempfile::tempdir().unwrap();
     let mut pip = tools::venv_python(&tools::installed("pip"));
     pip.args(["-m", "pip", "--python"]).arg(&environment);
     pip.args(["install", "--no-deps", "--no-index", "--no-build-isolation", PACKAGE, "--target"]);
@@ -19,7 +20,7 @@ fn installed_package_passes_its_tests() {
     let mut cluster = Cluster::start(&Settings { packs: vec![tests.join("shop")], ..Settings::default() });
     let leader = cluster.leader();
     cluster.nodes.rotate_left(leader);
-    let urls = Vec::from_iter(cluster.nodes.iter().map(|node| format!("http://{}", node.http)));
+    let urls: Vec<_> = cluster.nodes.iter().map(|node| format!("http://{}", node.http)).collect();
     let mut python = tools::venv_python(&environment);
     python.env("PYTHONPATH", site.path()).env("TOLLGATE_TEST_URLS", urls.join(" "));
     python.env("TOLLGATE_TEST_LEADER", cluster.nodes[0].process_id().to_string());

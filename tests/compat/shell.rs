@@ -6,7 +6,8 @@ use crate::support::{Server, Settings, programs};
 #[test]
 fn shell_supports_editing_completion_paste_and_interrupt() {
     let mut python = tools::python();
-    let (server, directory) = (Server::with(&Settings::default()), tempfile::tempdir().unwrap());
+    let server = Server::with(&Settings::default());
+    let directory = tempfile::tempdir().unwrap();
     python.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/compat/shell.py"));
     python.args([env!("CARGO_BIN_EXE_tollgate"), "sql", "--server", &server.volt.to_string()]);
     programs::run(python.current_dir(directory.path()).env("TOLLGATE_HISTORY_FILE", "history"));

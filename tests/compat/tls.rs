@@ -71,14 +71,16 @@ fn psql_logs_in_to_follower_with_password_or_certificate() {
     administer(node, "POST", "/api/v1/users/gate-7", &json!({ "roles": ["analyst"] }));
     let (certificate, key) = authority.issue("gate-7");
     std::fs::set_permissions(&key, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
-    let (address, authority) = (node.postgres, authority.file());
+    let address = node.postgres;
+    let authority = authority.file();
     let run = |user: &str, options: &str, text: &str| {
         let url = format!("postgresql://{user}@{address}/any?sslrootcert={}&{options}", authority.display());
         let mut psql = psql(&url);
         psql.env("PGPASSWORD", if user == "admin" { PASSWORD } else { "" });
         psql.args(["--tuples-only", "--command", text]).output().unwrap()
     };
-    let (verified, query) = ("sslmode=verify-ca", "SELECT current_user, COUNT(*) FROM stations");
+    let verified = "sslmode=verify-ca";
+    let query = "SELECT current_user, COUNT(*) FROM stations";
     let certified = format!("{verified}&sslcert={}&sslkey={}", certificate.display(), key.display());
     assert_eq!(printed(&run("admin", verified, "DELETE FROM stations"), true), "DELETE 0\n");
     assert_eq!(printed(&run("gate-7", &certified, query), true), "gate-7|0\n");

@@ -20,7 +20,8 @@ fn sampled_spans_have_caller_as_parent_and_omit_parameters() {
         assert_ne!(post(&server, &unknown, &traceparent(9, "01")), 200);
     }
     assert_eq!(post(&server, "/api/v1/wallet/spends", &traceparent(2, "01")), 422);
-    let (mut batch, recharge) = (BatchWriter::new(), format!("{CARD},500,1"));
+    let mut batch = BatchWriter::new();
+    let recharge = format!("{CARD},500,1");
     for parent in [traceparent(9, "00"), traceparent(3, "01")] {
         let headers = &[("traceparent", Some(parent.as_bytes()))];
         batch.push(&NewRecord { value: Some(recharge.as_bytes()), headers, ..NewRecord::default() });

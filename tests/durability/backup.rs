@@ -98,7 +98,9 @@ fn backup_under_load_is_consistent_and_complete() {
     let directory = tempfile::tempdir().unwrap();
     let path = |name: &str| directory.path().join(name);
     let node = start(&path("data"));
-    let (taps, rules, stop) = (AtomicI64::new(0), AtomicI64::new(0), AtomicBool::new(false));
+    let taps = AtomicI64::new(0);
+    let rules = AtomicI64::new(0);
+    let stop = AtomicBool::new(false);
     let work = |done: &AtomicI64, call: fn(&mut Connection, i64)| {
         let mut connection = connect(&node);
         while !stop.load(Ordering::Relaxed) {
@@ -135,8 +137,10 @@ fn backup_under_load_is_consistent_and_complete() {
         rules.len() == usize::from(PARTITIONS) && rules.iter().all(|count| *count == rules[0]),
         "{rules:?}"
     );
-    let (count, last) = ("SELECT COUNT(*) FROM taps", "SELECT MAX(number) FROM taps");
-    let (count, last) = (query_integer(&mut connection, count), query_integer(&mut connection, last));
+    let count = "SELECT COUNT(*) FROM taps";
+    let last = "SELECT MAX(number) FROM taps";
+    let count = query_integer(&mut connection, count);
+    let last = query_integer(&mut connection, last);
     assert_eq!(count, last + 1, "sequential inserts must be restored without gaps");
     // The restored node accepts writes and can back up to the same destination.
     add_rule(&mut connection, 1_000_000);
@@ -158,7 +162,8 @@ fn point_in_time_restore_between_backups() {
     let before_us = clock::wall_us() - 1_000_000;
     let node = start(&path("data"));
     let mut connection = connect(&node);
-    let (mut checkpoints, mut backup_count) = (Vec::new(), 0);
+    let mut checkpoints = Vec::new();
+    let mut backup_count = 0;
     for rule in 0..24 {
         add_rule(&mut connection, rule);
         add_tap(&mut connection, rule);
@@ -202,10 +207,14 @@ fn node_with_backup() -> (TempDir, PathBuf, Node, i64) {
     let directory = tempfile::tempdir().unwrap();
     let node = start(&directory.path().join("data"));
     let mut connection = connect(&node);
-    (0..20).for_each(|number| add_tap(&mut connection, number));
+    for number in 0..20 {
+        add_tap(&mut connection, number);
+    }
     let timestamp_us = timestamp_barrier();
     snapshot(&node);
-    (20..30).for_each(|number| add_tap(&mut connection, number));
+    for number in 20..30 {
+        add_tap(&mut connection, number);
+    }
     let target = directory.path().join("backup");
     back_up(&node, &target, 0, u64::MAX).unwrap();
     (directory, target, node, timestamp_us)
@@ -253,7 +262,9 @@ fn verify_detects_flipped_bit() {
 fn interrupted_backup_preserves_previous_and_resumes() {
     let (directory, target, node, _) = node_with_backup();
     let mut connection = connect(&node);
-    (30..600).for_each(|number| add_tap(&mut connection, number));
+    for number in 30..600 {
+        add_tap(&mut connection, number);
+    }
     snapshot(&node);
     let error = back_up(&node, &target, 0, 250_000).unwrap_err();
     let error = format!("{error:#}");
@@ -303,7 +314,8 @@ fn corrupt_or_missing_pieces_are_copied_again() {
         },
         |path| fs::OpenOptions::new().append(true).open(path).unwrap().set_len(1).unwrap(),
     ];
-    let (all, mut rows) = (pieces(&target), 31);
+    let all = pieces(&target);
+    let mut rows = 31;
     assert!(all.iter().filter(|path| path.to_str().unwrap().contains(".log-")).count() > 1, "{all:?}");
     for (index, path) in all.iter().enumerate() {
         corruptions[index % corruptions.len()](path);
@@ -330,7 +342,9 @@ fn restore_out_of_range_lists_available_ranges() {
     let mut connection = connect(&node);
     let first = back_up(&node, &target, 3600, u64::MAX).unwrap();
     // Roll over to a new log segment and compact the first, leaving a gap between the two backups.
-    (30..2500).for_each(|number| add_tap(&mut connection, number));
+    for number in 30..2500 {
+        add_tap(&mut connection, number);
+    }
     for number in 2500..2503 {
         snapshot(&node);
         add_tap(&mut connection, number);
@@ -349,8 +363,8 @@ fn manual_copy_is_consistent_or_rejected() {
     let (directory, _, node, _) = node_with_backup();
     let mut connection = connect(&node);
     let copy = |subdirectory: &str, to: &str| {
-        let (from, to) =
-            (directory.path().join("data").join(subdirectory), directory.path().join(to).join(subdirectory));
+        let from = directory.path().join("data").join(subdirectory);
+        let to = directory.path().join(to).join(subdirectory);
         fs::create_dir_all(&to).unwrap();
         for entry in fs::read_dir(from).unwrap().map(Result::unwrap) {
             fs::copy(entry.path(), to.join(entry.file_name())).unwrap();
@@ -359,7 +373,9 @@ fn manual_copy_is_consistent_or_rejected() {
     let inspect = |name: &str| offline::recover_and_count(&directory.path().join(name), PARTITIONS);
     copy("snapshots", "older-snapshots");
     copy("log", "older-log");
-    (30..40).for_each(|number| add_tap(&mut connection, number));
+    for number in 30..40 {
+        add_tap(&mut connection, number);
+    }
     copy("log", "older-snapshots");
     assert_eq!(
         inspect("older-snapshots").unwrap().rows,

@@ -42,7 +42,8 @@ fn key_in(ring: &Ring, partition: PartitionId, number: i64) -> i64 {
 
 fn registry() -> Registry {
     fn write(tx: &mut Tx<'_>, id: i64) -> Result<(), Abort> {
-        let (table, now_us) = (tx.tables()[0], Access::now_us(tx));
+        let table = tx.tables()[0];
+        let now_us = Access::now_us(tx);
         Ok(dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id)], now_us)?)
     }
     fn put(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
@@ -57,7 +58,8 @@ fn registry() -> Registry {
         panic!("the procedure has a bug")
     }
     fn put_large(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
-        let (table, now_us) = (tx.tables()[1], Access::now_us(tx));
+        let table = tx.tables()[1];
+        let now_us = Access::now_us(tx);
         for part in 0..LARGE_ROWS {
             let row = [Value::BigInt(id), Value::BigInt(part), Value::Varchar("x".repeat(1 << 20))];
             dynamic::insert(tx.store_mut(), table, &row, now_us)?;
@@ -77,7 +79,8 @@ fn registry() -> Registry {
         Ok(id)
     }
     fn put_replicated(tx: &mut Tx<'_>, id: i64) -> Result<i64, Abort> {
-        let (table, now_us) = (tx.tables()[2], Access::now_us(tx));
+        let table = tx.tables()[2];
+        let now_us = Access::now_us(tx);
         let _ = dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id)], now_us);
         Ok(id)
     }
@@ -306,7 +309,9 @@ fn deposed_leader_reports_accurate_outcomes() {
     }));
     assert_eq!(overwritten.replies(), [(1, Status::ServerUnavailable, None)]);
     let mut isolated = deposed();
-    (0..limits::OUTCOME_TICKS_MAX).for_each(|_| isolated.engine.tick());
+    for _ in 0..limits::OUTCOME_TICKS_MAX {
+        isolated.engine.tick();
+    }
     isolated.flush();
     assert_eq!(isolated.replies(), [(1, Status::ResponseUnknown, None)]);
 }

@@ -58,7 +58,9 @@ fn corrupt_newest_snapshot_loses_no_data() {
     let mut server = Server::start();
     line::load(&server);
     let mut connection = server.connect();
-    (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 1000));
+    for card in 1..=CARDS {
+        line::new_card(&mut connection, card, 1000);
+    }
     drop(connection);
     for round in 1..=3 {
         recharge(&server, round);

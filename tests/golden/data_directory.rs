@@ -103,7 +103,7 @@ fn tree(path: &Path) -> BTreeMap<PathBuf, (Permissions, SystemTime, Vec<u8>)> {
 /// Checks that a command fails because of `version` and does not change `directory`.
 fn assert_rejected(server: &Server, command: &str, directory: &Path, version: u32) {
     let before = tree(directory);
-    let output = server.command(&Vec::from_iter(command.split(' '))).output().unwrap();
+    let output = server.command(&command.split(' ').collect::<Vec<_>>()).output().unwrap();
 
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success(), "{command}");

@@ -105,7 +105,8 @@ fn half_closed_connections() {
 fn query_is_canceled_on_disconnect() {
     let server = Server::start();
     let endless = "SELECT COUNT(*) FROM generate_series(1, 99999) a, generate_series(1, 99999) b";
-    let (mut socket, mut response) = (raw::log_in(&server), Vec::new());
+    let mut socket = raw::log_in(&server);
+    let mut response = Vec::new();
     socket.write_all(&raw::framed(&raw::call("@AdHoc", 1, &raw::string_parameter(endless)))).unwrap();
     socket.shutdown(Shutdown::Write).unwrap();
     socket.read_to_end(&mut response).unwrap();

@@ -21,16 +21,19 @@ pub(super) struct HonestClient {
 
 impl HonestClient {
     pub(super) fn start(server: &Server) -> HonestClient {
-        let (completed, stop) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+        let completed = Arc::new(AtomicUsize::new(0));
+        let stop = Arc::new(AtomicBool::new(false));
         let mut connection = server.connect();
         line::new_card(&mut connection, 1, BALANCE_CENTS);
         let caller = {
-            let (completed, stop) = (completed.clone(), stop.clone());
+            let completed = completed.clone();
+            let stop = stop.clone();
             std::thread::spawn(move || {
                 let mut at_ms = line::MORNING_MS;
                 while !stop.load(Ordering::Relaxed) {
                     at_ms += 600_000;
-                    let (card, station) = (Value::Integer(1), Value::Integer(4));
+                    let card = Value::Integer(1);
+                    let station = Value::Integer(4);
                     let tap = [card, Value::BigInt(at_ms), station, Value::TinyInt(1), Value::Integer(0)];
                     let start = wait::now();
                     let accepted = line::succeed(&mut connection, "ValidateEntry", &tap);

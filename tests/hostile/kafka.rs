@@ -382,7 +382,9 @@ fn password_guessing_is_throttled_across_connections() {
     // attempt, so one fast attempt is enough.
     let fast_login = wait::until(|| {
         let mut guessing: Vec<KafkaClient> = (0..GUESSES).map(|_| before_login(&server)).collect();
-        guessing.iter_mut().for_each(|client| client.socket.write_all(&login(WRONG)).unwrap());
+        for client in guessing.iter_mut() {
+            client.socket.write_all(&login(WRONG)).unwrap();
+        }
         let mut client = before_login(&server);
         client.socket.write_all(&login(RIGHT)).unwrap();
         let start = wait::now();

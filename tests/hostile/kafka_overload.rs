@@ -85,7 +85,8 @@ fn sync_of_30_mib() -> Vec<u8> {
 fn requests_behind_long_poll_get_backpressure() {
     under_attack(|server| {
         let before = resident_bytes(server);
-        let (fetch, sync) = (long_poll_fetch(), sync_of_30_mib());
+        let fetch = long_poll_fetch();
+        let sync = sync_of_30_mib();
         let mut client = KafkaClient::connect(server);
         client.socket.write_all(&fetch).unwrap();
         client.socket.set_write_timeout(Some(Duration::from_millis(1500))).unwrap();
@@ -106,7 +107,8 @@ const MEMORY_LIMIT: &str = "[limits]\nmemory_bytes = '700MiB'\n";
 fn large_requests_share_memory_limit() {
     under_attack_with(MEMORY_LIMIT, |server| {
         let before = resident_bytes(server);
-        let (fetch, sync) = (long_poll_fetch(), sync_of_30_mib());
+        let fetch = long_poll_fetch();
+        let sync = sync_of_30_mib();
         let clients: Vec<(KafkaClient, bool)> = (0..30)
             .map(|_| {
                 let mut client = KafkaClient::connect(server);

@@ -85,7 +85,8 @@ fn closed(error: &io::Error) -> bool {
 /// Decodes the handle, status and status text of a response.
 pub(super) fn response(body: &[u8]) -> (i64, i8, String) {
     let handle = i64::from_be_bytes(body[1..9].try_into().expect("eight bytes"));
-    let (fields, status) = (body[9], body[10] as i8);
+    let fields = body[9];
+    let status = body[10] as i8;
     if fields & 0x20 == 0 {
         return (handle, status, String::new());
     }

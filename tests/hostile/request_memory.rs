@@ -51,7 +51,8 @@ pub(super) fn wait_for_reserved(server: &Server, is_expected: impl Fn(usize) -> 
 /// Sends a request whose `Content-Length` exceeds the length of `body` by `missing` bytes, and does not read
 /// the response.
 fn send(server: &Server, path: &str, body: &str, missing: usize) -> TcpStream {
-    let (mut socket, length) = (TcpStream::connect(server.http).unwrap(), body.len() + missing);
+    let mut socket = TcpStream::connect(server.http).unwrap();
+    let length = body.len() + missing;
     let head = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json");
     // The server may reject the request before all of it has been written.
     let _ = write!(socket, "{head}\r\nContent-Length: {length}\r\n\r\n{body}");
@@ -99,7 +100,8 @@ fn an_unread_http_response_stays_charged() {
 
 #[test]
 fn cursors_of_all_connections_share_the_pool() {
-    let (server, mut clients) = (small_node(), Vec::new());
+    let server = small_node();
+    let mut clients = Vec::new();
     let declare = "DECLARE c CURSOR WITH HOLD FOR SELECT repeat('x', 1000000) FROM generate_series(1, 20)";
     let rejection = (0..10).find_map(|_| {
         clients.push(PostgresClient::connect(server.postgres));

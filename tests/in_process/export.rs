@@ -135,7 +135,8 @@ fn read(
         assignment.add_partition_offset(topic, partition, Offset::Beginning).unwrap();
     }
     consumer.assign(&assignment).unwrap();
-    let (mut records, mut ended) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut ended = 0;
     while ended < partitions {
         match consumer.poll(Duration::from_secs(20)).expect("a record or EOF arrives") {
             Err(KafkaError::PartitionEOF(_)) => ended += 1,
@@ -166,7 +167,8 @@ fn read(
 /// the number of duplicates.
 fn check(records: &[ExportedRecord], rows: u64, missing: u64) -> u64 {
     let mut next: BTreeMap<i32, u64> = BTreeMap::new();
-    let (mut duplicates, mut gaps) = (0, 0);
+    let mut duplicates = 0;
+    let mut gaps = 0;
     for message in records {
         let next = next.entry(message.partition).or_default();
         if message.offset < *next {
@@ -194,7 +196,8 @@ fn export(cluster: &MockCluster<'_, DefaultProducerContext>) -> String {
 
 #[test]
 fn export_preserves_order_and_resumes_after_restart() {
-    let (cluster, directory) = (mock(2), tempfile::tempdir().unwrap());
+    let cluster = mock(2);
+    let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(1_000, 3);
     server.wait_until_exported();
@@ -223,7 +226,8 @@ fn export_preserves_order_and_resumes_after_restart() {
 
 #[test]
 fn rows_are_retained_while_target_is_down() {
-    let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
+    let cluster = mock(3);
+    let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(300, 1);
     server.wait_until_exported();
@@ -254,7 +258,8 @@ fn rows_are_retained_while_target_is_down() {
 
 #[test]
 fn rows_beyond_backlog_limit_are_counted_as_lost() {
-    let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
+    let cluster = mock(3);
+    let directory = tempfile::tempdir().unwrap();
     let mut server =
         Server::start(directory.path(), &format!("{}backlog_rows_max = 200\n", export(&cluster)));
     server.publish(90, 1);
@@ -283,7 +288,8 @@ fn rows_beyond_backlog_limit_are_counted_as_lost() {
 
 #[test]
 fn failed_requests_leave_no_gap() {
-    let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
+    let cluster = mock(3);
+    let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(50, 1);
     use RDKafkaRespErr as Error;
@@ -309,7 +315,8 @@ fn failed_requests_leave_no_gap() {
 
 #[test]
 fn rejected_rows_become_dead_letters() {
-    let (cluster, directory) = (mock(3), tempfile::tempdir().unwrap());
+    let cluster = mock(3);
+    let directory = tempfile::tempdir().unwrap();
     let mut server = Server::start(directory.path(), &export(&cluster));
     server.publish(60, 1);
     // librdkafka rejects this oversized row before sending it.

@@ -35,8 +35,8 @@ fn registry_instances_see_each_others_changes() {
     let directory = tempfile::tempdir().expect("a directory");
     let node = node(directory.path());
     runtime().block_on(async {
-        let (ours, theirs) =
-            (Schemas::new(&Default::default(), node.router().clone()).unwrap(), node.schemas());
+        let ours = Schemas::new(&Default::default(), node.router().clone()).unwrap();
+        let theirs = node.schemas();
         assert_eq!(ours.register("s", &schema("A")).await, Ok(1));
         // Each instance sees the other's changes without being notified.
         assert_eq!(theirs.register("s", &schema("B")).await.map_err(drop), Err(()), "incompatible");
@@ -58,7 +58,8 @@ fn concurrent_registrations_get_consistent_ids() {
         let callers = (0..CALLERS).map(|number| {
             let schemas = running.schemas().clone();
             // Two callers register each schema.
-            let (subject, text) = (format!("s{number}"), schema(&format!("R{}", number / 2)));
+            let subject = format!("s{number}");
+            let text = schema(&format!("R{}", number / 2));
             tokio::spawn(async move { schemas.register(&subject, &text).await })
         });
         let mut ids = Vec::new();
@@ -78,7 +79,8 @@ fn concurrent_registrations_get_consistent_ids() {
     let running = node(directory.path());
     runtime().block_on(async {
         for (number, id) in (0..).zip(ids) {
-            let (subject, text) = (format!("s{number}"), schema(&format!("R{}", number / 2)));
+            let subject = format!("s{number}");
+            let text = schema(&format!("R{}", number / 2));
             let again = running.schemas().register(&subject, &text);
             assert_eq!(again.await, Ok(id), "after a restart");
         }
@@ -98,7 +100,8 @@ fn changes_load_in_pages_and_corruption_is_reported() {
         let doc = "x".repeat(250_000);
         for number in 0..40 {
             let schema = format!(r#"{{"type":"record","name":"R{number}","doc":"{doc}","fields":[]}}"#);
-            let (subject, id) = (format!("s{number}"), number as u32 + 1);
+            let subject = format!("s{number}");
+            let id = number as u32 + 1;
             let change = serde_json::json!({
                 "change": "register", "subject": subject, "version": 1, "id": id, "schema": schema,
             });

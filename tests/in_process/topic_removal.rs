@@ -29,7 +29,8 @@ fn restart_completes_interrupted_topic_deletion() {
     // The name of the row that marks an unfinished deletion.
     let marker = format!("/{:032x}", u128::from_be_bytes(id));
     let node = start(directory.path());
-    let (name, group) = ("gone".to_string(), "g".to_string());
+    let name = "gone".to_string();
+    let group = "g".to_string();
     let make = TopicCreate { name: name.clone(), id, partitions: 1, configs: "{}".to_string() };
     call_system(&node, Some(0), make);
     for topic in ["gone", "stays"].map(str::to_string) {

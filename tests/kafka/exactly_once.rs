@@ -38,7 +38,8 @@ const DEDUP_WINDOW: usize = 5;
 fn registry() -> Registry {
     /// Inserts one row per execution, which makes duplicates visible.
     fn put(tx: &mut Tx<'_>, id: i64, fails: i8) -> Result<i64, Abort> {
-        let (table, now_us) = (tx.tables()[0], Access::now_us(tx));
+        let table = tx.tables()[0];
+        let now_us = Access::now_us(tx);
         dynamic::insert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(now_us)], now_us)?;
         if fails != 0 { Err(Abort::user("requested failure")) } else { Ok(id) }
     }
@@ -338,7 +339,8 @@ fn batch_for_replaced_procedure_is_not_dead_lettered() {
 fn batch_admission_matches_model() {
     for seed in 0..6 {
         let mut random = SmallRng::seed_from_u64(seed);
-        let (mut harness, mut oracle) = (Harness::new(registry()), Oracle::default());
+        let mut harness = Harness::new(registry());
+        let mut oracle = Oracle::default();
         let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
         let mut sent: Vec<SentBatch> = Vec::new();
         let mut results: BTreeMap<i64, usize> = BTreeMap::new();
@@ -353,15 +355,15 @@ fn batch_admission_matches_model() {
             };
             let is_multi_partition = random.random_ratio(1, 3);
             if is_multi_partition {
-                let (result, expected) =
-                    (harness.ingest("PutAnywhere", Target::All, &batch), oracle.feed_all(&batch));
+                let result = harness.ingest("PutAnywhere", Target::All, &batch);
+                let expected = oracle.feed_all(&batch);
                 assert_eq!(result, expected, "seed {seed}, step {step}: {batch:?}");
             }
             for partition in 0..PARTITIONS {
                 // Occasionally skip a partition to simulate a lost or rejected part.
                 if !is_multi_partition && random.random_ratio(7, 8) {
-                    let (result, expected) =
-                        (harness.feed(partition, &batch), oracle.feed(partition, &batch));
+                    let result = harness.feed(partition, &batch);
+                    let expected = oracle.feed(partition, &batch);
                     assert_eq!(
                         result, expected,
                         "seed {seed}, step {step}, partition {partition}: {batch:?}"
@@ -383,7 +385,8 @@ fn batch_admission_matches_model() {
 
 /// Generates a producer's next batch, occasionally with a sequence gap or a different epoch.
 fn next_batch(random: &mut SmallRng, ids: &mut RecordGenerator, sent: &[SentBatch]) -> SentBatch {
-    let (part, producer) = (random.random_range(0..2), random.random_range(0..2));
+    let part = random.random_range(0..2);
+    let producer = random.random_range(0..2);
     let records = ids.records(random);
     let same_producer = |batch: &&SentBatch| (batch.part, batch.producer) == (part, producer);
     let Some(epoch) = sent.iter().filter(same_producer).map(|batch| batch.epoch).max() else {
@@ -408,8 +411,10 @@ fn retried_batches_are_applied_exactly_once() {
         let mut random = SmallRng::seed_from_u64(100 + seed);
         let mut harness = Harness::new(registry());
         let mut ids = RecordGenerator { ring: Ring::new(PARTITIONS), next: 0 };
-        let (mut window, mut sequence): (Vec<SentBatch>, i32) = (Vec::new(), 0);
-        let (mut acknowledged, mut expected) = (0, [0; PARTITIONS as usize]);
+        let mut window: Vec<SentBatch> = Vec::new();
+        let mut sequence: i32 = 0;
+        let mut acknowledged = 0;
+        let mut expected = [0; PARTITIONS as usize];
         let mut retries = 0;
         while acknowledged < 100 {
             while window.len() < DEDUP_WINDOW {

@@ -64,7 +64,7 @@ fn metadata_finds_topics_by_id_when_their_names_are_empty() {
     let mut client = KafkaClient::connect(&server);
     let mut describe = |topics| {
         let response = send!(client, 12, Metadata, MetadataRequest { topics, ..MetadataRequest::default() });
-        Vec::from_iter(response.topics.into_iter().map(|topic| (topic.name, topic.topic_id)))
+        response.topics.into_iter().map(|topic| (topic.name, topic.topic_id)).collect::<Vec<_>>()
     };
     let all = describe(None);
     let by_id = all.iter().map(|topic| MetadataRequestTopic { topic_id: topic.1, name: Some(String::new()) });
@@ -92,7 +92,8 @@ fn batches(partition: &PartitionData) -> Vec<Batch> {
 
 /// Returns a batch with a current timestamp, so that retention does not delete it before it is fetched.
 fn invalid_recharge() -> Bytes {
-    let (mut writer, timestamp_ms) = (BatchWriter::new(), tollgate_sys::clock::wall_us() / 1000);
+    let mut writer = BatchWriter::new();
+    let timestamp_ms = tollgate_sys::clock::wall_us() / 1000;
     writer.push(&NewRecord { timestamp_ms, value: Some(b"no number,1,1"), ..NewRecord::default() });
     writer.finish(Compression::None, None).unwrap().to_vec().into()
 }
@@ -101,7 +102,8 @@ fn invalid_recharge() -> Bytes {
 #[test]
 fn dead_letter_wakes_waiting_fetch() {
     let server = Server::start();
-    let (mut reader, mut producer) = (KafkaClient::connect(&server), KafkaClient::connect(&server));
+    let mut reader = KafkaClient::connect(&server);
+    let mut producer = KafkaClient::connect(&server);
     let partitions = i32::from(server.partitions);
     assert_eq!(fetched(reader.request(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, 0))).len(), 4);
     let long_poll = kafka_client::frame(FETCH_VERSION, &fetch("RECHARGE.errors", partitions, i32::MAX));

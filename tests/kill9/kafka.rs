@@ -108,9 +108,11 @@ impl Load {
     fn next(&mut self) -> PendingRequest {
         let records = self.random.random_range(1..8);
         let producer = Producer { id: self.producer_id, epoch: 0, base_sequence: self.sequence };
-        let (mut recharges, mut plain) = (Vec::new(), Vec::new());
+        let mut recharges = Vec::new();
+        let mut plain = Vec::new();
         for _ in 0..records {
-            let (card, cents) = (self.random.random_range(1..=CARDS), self.random.random_range(1..100));
+            let card = self.random.random_range(1..=CARDS);
+            let cents = self.random.random_range(1..100);
             recharges.push(format!("{card},{cents},1"));
             self.totals.cents[card as usize] += i64::from(cents);
             plain.push(format!("record {}", self.totals.log_records.len()));
@@ -162,7 +164,8 @@ fn idempotent_producer_survives_repeated_kills() {
     let Response::InitProducerId(init) = client.request(4, &Request::InitProducerId(init)) else {
         panic!("unexpected response type")
     };
-    let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
+    let stop = Arc::new(AtomicBool::new(false));
+    let acknowledged = Arc::new(AtomicUsize::new(0));
     let load = Load {
         address: server.kafka,
         producer_id: init.producer_id,
@@ -322,7 +325,9 @@ fn commit(client: &mut KafkaClient, member: &Member, offset: i64) {
 
 /// Asserts that the member's session, assignment and committed offset are intact.
 fn check_group(client: &mut KafkaClient, member: &Member, offset: i64) {
-    let (group_id, generation_id, member_id) = (GROUP.to_string(), member.generation, member.id.clone());
+    let group_id = GROUP.to_string();
+    let generation_id = member.generation;
+    let member_id = member.id.clone();
     let request = HeartbeatRequest { group_id, generation_id, member_id, ..HeartbeatRequest::default() };
     let Response::Heartbeat(response) = client.request(3, &Request::Heartbeat(request)) else {
         panic!("unexpected response type")

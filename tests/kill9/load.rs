@@ -43,7 +43,8 @@ impl<'a> Load<'a> {
         let acknowledged = Arc::new(AtomicUsize::new(0));
         let results = Arc::new(Mutex::new(Results::default()));
         let on_reply = {
-            let (acknowledged, results) = (acknowledged.clone(), results.clone());
+            let acknowledged = acknowledged.clone();
+            let results = results.clone();
             move |tag: Tag, reply: Reply<'_>| {
                 let Some(response) = reply.response else { return };
                 let mut results = results.lock().unwrap_or_else(PoisonError::into_inner);
@@ -107,7 +108,8 @@ fn send_call(
     operation: Operation,
     tag: Tag,
 ) -> Result<(), tollgate_client::ClientError> {
-    let (id, station) = (Value::Integer(card.id), Value::Integer(card.station()));
+    let id = Value::Integer(card.id);
+    let station = Value::Integer(card.station());
     let (procedure, values) = match operation {
         Operation::Tap { at_ms } => {
             ("ValidateEntry", vec![id, Value::BigInt(at_ms), station, Value::TinyInt(1), Value::Integer(0)])

@@ -31,7 +31,8 @@ fn acknowledged_calls_survive_fifty_kills() {
     }
     drop(connection);
 
-    let (mut acknowledged, mut in_doubt) = (0, 0);
+    let mut acknowledged = 0;
+    let mut in_doubt = 0;
     for round in 0..ROUNDS {
         let per_loader = cards.len().div_ceil(LOADERS);
         let loads: Vec<Load<'_>> =

@@ -127,7 +127,10 @@ fn net_core_reserves_core_for_network_thread() {
     let cores = |name: &str| -> Vec<&str> {
         threads.iter().filter(|(n, _)| n.starts_with(name)).map(|(_, cores)| cores.as_str()).collect()
     };
-    let (all, net, log, queries) = (cores("tollgate"), cores("net"), cores("log"), cores("tokio"));
+    let all = cores("tollgate");
+    let net = cores("net");
+    let log = cores("log");
+    let queries = cores("tokio");
     assert_eq!((net.len(), log.len(), queries.is_empty()), (1, 1, false), "{threads:?}");
     if std::thread::available_parallelism().unwrap().get() > 1 {
         let starts_with_net = |cores: &str| cores.split([',', '-']).next() == Some(net[0]);

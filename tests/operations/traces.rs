@@ -40,7 +40,9 @@ fn unresponsive_collector_blocks_neither_calls_nor_shutdown() {
     let call = || assert_eq!(post(&server, SELECT, &traceparent(1, "01")), 200);
     call();
     let unanswered = accept(&collector);
-    (0..20).for_each(|_| call());
+    for _ in 0..20 {
+        call();
+    }
     assert_eq!(spans(&server, "dropped"), 16);
     respond(unanswered, "401 Unauthorized");
     respond(accept(&collector), "401 Unauthorized");

@@ -26,7 +26,8 @@ const DEPOSIT: &str = "
 #[test]
 fn procedure_is_callable_through_every_interface() {
     let server = Server::start();
-    let (address, script) = (server.volt.to_string(), server.data_directory().with_file_name("script.sql"));
+    let address = server.volt.to_string();
+    let script = server.data_directory().with_file_name("script.sql");
     std::fs::write(&script, format!("{TABLES}{DEPOSIT}")).unwrap();
     let shell =
         server.command(&["sql", "--server", &address]).stdin(std::fs::File::open(script).unwrap()).output();
@@ -144,17 +145,19 @@ fn http_results_have_the_types_of_the_branch_taken() {
 fn replacement_is_atomic_under_load_and_survives_failover() {
     const LAST: i64 = 5;
     let mut cluster = Cluster::start(&Settings::default());
-    let (follower, deploy) = (&cluster.nodes[1], |version: i64| {
+    let follower = &cluster.nodes[1];
+    let deploy = |version: i64| {
         format!(
             "CREATE OR REPLACE PROCEDURE bump(k int, OUT v bigint) PARTITION ON TABLE accounts COLUMN id
              LANGUAGE plpgsql AS $$ BEGIN v := {version};
              UPDATE accounts SET cents = cents + v WHERE id = k; END $$;
              CREATE OR REPLACE PROCEDURE plain AS SELECT {version}"
         )
-    });
+    };
     follower.volt_sql(&format!("{TABLES}{}", deploy(1)));
     follower.volt_sql("INSERT INTO accounts VALUES (1, 0)");
-    let (mut connection, mut seen) = (follower.connect(), Vec::new());
+    let mut connection = follower.connect();
+    let mut seen = Vec::new();
     std::thread::scope(|scope| {
         let deployer =
             scope.spawn(|| (2..=LAST).for_each(|version| drop(follower.volt_sql(&deploy(version)))));

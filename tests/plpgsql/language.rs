@@ -14,7 +14,9 @@ fn database(header: &str, body: &str) -> Database {
     let registry = Registry::new().schema("test", &ddl, []).unwrap();
     assert_eq!(registry.unavailable_reason("p"), None);
     let mut database = Database::new(registry);
-    (1..=20).for_each(|id| drop(database.call("accounts.insert", (id, 100)).unwrap()));
+    for id in 1..=20 {
+        drop(database.call("accounts.insert", (id, 100)).unwrap());
+    }
     database
 }
 
@@ -176,17 +178,20 @@ fn recharge_card_matches_the_rust_procedure() {
         let registry =
             tollgate_metro::registry().schema("test", &format!("{RECHARGE_CARD}{setup}"), []).unwrap();
         assert_eq!(registry.get(registry.find(name).unwrap()).procedure.kind, Kind::Single { parameter: 0 });
-        let (mut database, mut random) = (Database::new(registry), SmallRng::seed_from_u64(1));
+        let mut database = Database::new(registry);
+        let mut random = SmallRng::seed_from_u64(1);
         database.call("setup", ()).unwrap();
-        let results = Vec::from_iter((0..2_000).map(|_| {
-            let card = Value::Integer(random.random_range(0..=10));
-            let mut pick = |all: &[i32]| {
-                all.get(random.random_range(0..=all.len())).map_or(Value::Null, |it| (*it).into())
-            };
-            let arguments =
-                vec![card, pick(&[-5, 0, 1, 250, 1 << 29, i32::MAX]), pick(&[1, 1, 2, 3, 65_537])];
-            database.call(name, arguments).ok().map(|answer| answer.tables[0].rows.clone())
-        }));
+        let results: Vec<_> = (0..2_000)
+            .map(|_| {
+                let card = Value::Integer(random.random_range(0..=10));
+                let mut pick = |all: &[i32]| {
+                    all.get(random.random_range(0..=all.len())).map_or(Value::Null, |it| (*it).into())
+                };
+                let arguments =
+                    vec![card, pick(&[-5, 0, 1, 250, 1 << 29, i32::MAX]), pick(&[1, 1, 2, 3, 65_537])];
+                database.call(name, arguments).ok().map(|answer| answer.tables[0].rows.clone())
+            })
+            .collect();
         (results, ["card_alert_export", "cards", "card_export_stats"].map(|table| database.table(table)))
     });
     assert!(rust == plpgsql);

@@ -17,7 +17,8 @@ fn produce(server: &Server, topic: &str, base_sequence: i32, records: &[&str]) {
     let mut writer = BatchWriter::new();
     for record in records {
         // Retention would delete a dead letter with an old timestamp. A future one becomes the current time.
-        let (timestamp_ms, value) = (1 << 42, Some(record.as_bytes()));
+        let timestamp_ms = 1 << 42;
+        let value = Some(record.as_bytes());
         writer.push(&NewRecord { timestamp_ms, value, ..NewRecord::default() });
     }
     let batch = writer.finish(Compression::None, Some(Producer { id: 7, epoch: 0, base_sequence })).unwrap();

@@ -137,7 +137,8 @@ fn call_returns_notices_and_result_sets() {
 #[test]
 fn only_read_only_procedures_run_in_blocks_and_read_only_sessions() {
     let (_server, mut client) = start_p2p();
-    let (read, write) = ("CALL p2p_accounts.select(1)", "CALL p2p_accounts.delete(1)");
+    let read = "CALL p2p_accounts.select(1)";
+    let write = "CALL p2p_accounts.delete(1)";
     let row = "D 1|100000; C CALL";
     assert_eq!(client.query(&format!("BEGIN; {read}")), format!("C BEGIN; T; {row}; Z T"));
     assert_like(&client.query(write), "E 25006…autocommit…; Z E");

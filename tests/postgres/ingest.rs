@@ -85,7 +85,9 @@ fn unfinished_copy_holds_no_partition() {
         client.pipeline(&["COPY notes (id) FROM STDIN"]);
         client.send("S", "");
         assert_eq!(client.replies_until("GE"), ["1", "2", "G"]);
-        ["1", "2\n"].iter().for_each(|data| client.send("d", data));
+        for data in ["1", "2\n"].iter() {
+            client.send("d", data);
+        }
         assert_eq!(take_notes(&mut other), "");
         client.send(end, "");
         assert_like(&client.sync(), response);
@@ -111,7 +113,8 @@ fn copy_may_exceed_the_row_and_message_limits() {
 #[test]
 fn statements_up_to_sync_are_one_transaction() {
     let (_server, mut client) = start();
-    let (one, count) = (&insert(1)[..], "SELECT COUNT(*) FROM notes");
+    let one = &insert(1)[..];
+    let count = "SELECT COUNT(*) FROM notes";
     let update = "UPDATE notes SET words = 'a' RETURNING id";
     for (statements, response, rows) in [
         (

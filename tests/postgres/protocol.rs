@@ -114,7 +114,9 @@ fn session_supports_settings_savepoints_cursors_and_portals() {
         ],
     );
     client.bind("p", "SELECT * FROM generate_series(1, 3)");
-    [2, 2].iter().for_each(|rows| client.execute("p", *rows));
+    for rows in [2, 2].iter() {
+        client.execute("p", *rows);
+    }
     assert_eq!(client.sync(), "1; 2; D 1; D 2; s; D 3; C SELECT 1; Z I");
     client.execute("p", 0);
     client.bind("", "SELECT 1");
@@ -202,8 +204,9 @@ fn malformed_or_oversized_messages_are_rejected() {
     assert_like(&client.replies().join("; "), "E 22021…; Z I");
     client.send("B", "\0\0\0\0\x7f\x7f");
     assert_like(&client.sync(), "E 08P01…; Z I");
-    (0..=tollgate_config::limits::POSTGRES_PORTALS_MAX)
-        .for_each(|number| client.bind(&number.to_string(), ""));
+    for number in 0..=tollgate_config::limits::POSTGRES_PORTALS_MAX {
+        client.bind(&number.to_string(), "");
+    }
     assert_like(&client.sync(), "…; E 54000: limit of 64 cursors…; Z I");
     client.send_bytes(b"Q\x7f\0\0\0");
     assert_like(&client.replies().join("; "), "E 08P01: invalid message length 2130706432;…bytes");
@@ -215,7 +218,8 @@ fn malformed_or_oversized_messages_are_rejected() {
 fn port_in_use_fails_startup_only_if_configured() {
     // If this fails, the port is already in use, which is all the test needs.
     let _default_port = TcpListener::bind("127.0.0.1:5432");
-    let (directory, named) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let directory = tempfile::tempdir().unwrap();
+    let named = TcpListener::bind("127.0.0.1:0").unwrap();
     let start = |postgres| {
         let mut config = crate::support::node::config(directory.path(), 1);
         config.listen.postgres = postgres;

@@ -75,7 +75,8 @@ fn statement(tx: &mut Tx<'_>, code: String, since: Option<Timestamp>) -> Result<
 
 /// Returns the total balance and the number of vouchers.
 fn outstanding(tx: &mut MultiTx<'_>) -> Result<(Decimal, i64), Abort> {
-    let (mut owed, mut vouchers) = (Decimal::ZERO, 0);
+    let mut owed = Decimal::ZERO;
+    let mut vouchers = 0;
     for partition in 0..tx.partitions() {
         for voucher in tx.partition(partition).vouchers().scan() {
             owed += voucher.balance();

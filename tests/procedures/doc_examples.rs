@@ -29,7 +29,7 @@ fn code_blocks_match_their_sources() {
 fn calls_in_the_project_template_succeed() {
     let server = Server::with(&Settings::example("own_procedure"));
     let readme = read("src/cli/new/README.md");
-    let calls = Vec::from_iter(readme.lines().filter_map(|line| line.strip_prefix("$ cargo run -- call ")));
+    let calls: Vec<_> = readme.lines().filter_map(|line| line.strip_prefix("$ cargo run -- call ")).collect();
     assert!(calls.len() >= 2, "{calls:?}");
     for call in calls {
         let arguments = call.split_whitespace().take_while(|word| *word != "#");

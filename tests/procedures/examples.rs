@@ -11,9 +11,10 @@ fn own_procedure() {
     let text = |text: &str| Value::Varchar(text.to_string());
     let redeem = |connection: &mut Connection, code: &str, amount: &str| {
         let response = connection.call("Redeem", &[text(code), text(amount)]).unwrap();
-        match response.is_success() {
-            true => response.into_first_table().rows[0][0].to_string(),
-            false => response.status_text.split_whitespace().collect::<Vec<_>>().join(" "),
+        if response.is_success() {
+            response.into_first_table().rows[0][0].to_string()
+        } else {
+            response.status_text.split_whitespace().collect::<Vec<_>>().join(" ")
         }
     };
     let mut connection = server.connect();

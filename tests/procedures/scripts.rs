@@ -104,7 +104,8 @@ fn run(name: &str) {
         let expected = &step.expected;
         let lines = (expected.len() == actual.len()).then(|| expected.iter().zip(&actual));
         let same = lines.is_some_and(|mut lines| lines.all(|(expected, actual)| matches(expected, actual)));
-        let (expected, actual) = (expected.join("\n"), actual.join("\n"));
+        let expected = expected.join("\n");
+        let actual = actual.join("\n");
         assert!(
             same,
             "{name}.txt:{}: {}\n--- expected\n{expected}\n--- actual\n{actual}",
@@ -149,7 +150,8 @@ fn steps(script: &str) -> Vec<Step> {
                 arguments: vec![Value::Varchar(rest.to_string())],
             },
             "stream" => {
-                let (stream, card) = (word(), word().parse().expect("valid card ID"));
+                let stream = word();
+                let card = word().parse().expect("valid card ID");
                 Action::Stream { stream, card, columns: words.collect() }
             }
             "given" => Action::Given { procedure: word(), arguments: words.map(|w| value(&w)).collect() },
@@ -207,7 +209,7 @@ fn value(word: &str) -> Value {
             None => Value::BigInt(time_ms(word)),
         };
     }
-    Value::BigInt(word.parse().unwrap_or_else(|e| panic!("{word}: {e}")))
+    Value::BigInt(word.parse().unwrap_or_else(|error| panic!("{word}: {error}")))
 }
 
 /// Parses `t` followed by any number of offsets, such as `+1h`, `-59m`, `+30s` or `-1ms`.

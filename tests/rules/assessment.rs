@@ -46,8 +46,10 @@ fn compare_in_process(seed: u64, requests: u32) {
         database.add_to_list(list, &[entry.to_string()]).expect("the list exists");
     }
     let mut random = SmallRng::seed_from_u64(seed);
-    let (mut counters, mut at_ms) = (Counters::default(), MORNING_MS);
-    let (mut parameters, mut json) = (Vec::new(), Vec::new());
+    let mut counters = Counters::default();
+    let mut at_ms = MORNING_MS;
+    let mut parameters = Vec::new();
+    let mut json = Vec::new();
     for number in 0..requests {
         at_ms = random_time_after(at_ms, &mut below(&mut random));
         let request = random_request(USERS, &mut below(&mut random));
@@ -77,7 +79,9 @@ fn compare_in_process(seed: u64, requests: u32) {
 #[test]
 fn in_process_responses_match_the_published_service() {
     thread::scope(|scope| {
-        (0..4).for_each(|seed| drop(scope.spawn(move || compare_in_process(seed, 25_000))));
+        for seed in 0..4 {
+            drop(scope.spawn(move || compare_in_process(seed, 25_000)));
+        }
     });
 }
 

@@ -38,9 +38,12 @@ fn payments(file: &Path, days: i64) -> Vec<Payment> {
         if payments.first().is_some_and(|first| at_us >= first.at_us + days * DAY_US) {
             break;
         }
-        let (customer, terminal) = (number(2), number(3));
+        let customer = number(2);
+        let terminal = number(3);
         if customer % CUSTOMER_STRIDE == 0 || terminal % TERMINAL_STRIDE == 0 {
-            let (id, cents, is_fraud) = (number(0).into(), number(4), number(5) != 0);
+            let id = number(0).into();
+            let cents = number(4);
+            let is_fraud = number(5) != 0;
             payments.push(Payment { id, at_us, customer, terminal, cents, is_fraud });
         }
     }
@@ -77,7 +80,8 @@ impl Window {
 
 /// Returns the expected reasons for each payment.
 fn expected(payments: &[Payment]) -> Vec<Vec<String>> {
-    let (mut customers, mut terminals) = (BTreeMap::new(), BTreeMap::new());
+    let mut customers = BTreeMap::new();
+    let mut terminals = BTreeMap::new();
     let mut to_label = payments.iter();
     let evaluate = |payment: &Payment| {
         let Payment { at_us, cents, .. } = *payment;
@@ -92,7 +96,8 @@ fn expected(payments: &[Payment]) -> Vec<Vec<String>> {
         let known = terminals.entry(payment.terminal).or_default();
         past.expire_until(at_us - 30 * DAY_US);
         known.expire_until(at_us - 14 * DAY_US);
-        let (cents, mut reasons) = (i64::from(cents), Vec::new());
+        let cents = i64::from(cents);
+        let mut reasons = Vec::new();
         if cents > 22_000 {
             reasons.push("A large amount".to_string());
         }
@@ -100,7 +105,8 @@ fn expected(payments: &[Payment]) -> Vec<Vec<String>> {
             reasons.push("More than three times the customer's average payment".to_string());
         }
         if known.len() >= 2 && 2 * known.sum >= known.len() {
-            let (frauds, count) = (known.sum, known.len());
+            let frauds = known.sum;
+            let count = known.len();
             reasons.push(format!("{frauds} of the terminal's last {count} known payments were fraud"));
         }
         past.add(at_us, cents);
@@ -178,7 +184,8 @@ fn payment_dataset_matches_the_reference_model() {
     let response = |command| {
         run_cli(&server, &["rules", command, "cards", "--json"]).parse::<serde_json::Value>().unwrap()
     };
-    let (report, backtest) = (&response("report")["policies"][0], &response("verify")["policies"][0]);
+    let report = &response("report")["policies"][0];
+    let backtest = &response("verify")["policies"][0];
     for scorecard in [&report["all"], &report["shadows"][0]["after"], &backtest["after"]] {
         assert_eq!(
             scorecard["declined"]["hits"],

@@ -210,7 +210,8 @@ fn each_payment_uses_either_the_old_or_the_new_rules() {
 #[test]
 fn stale_or_invalid_deployment_changes_nothing() {
     let Fixture { server, _directory } = start();
-    let (before, seen) = (active_pack(&server), ruleset(&server));
+    let before = active_pack(&server);
+    let seen = ruleset(&server);
     let invalid = policy(5).replace("amount > 5", "amont > 5");
     let files = [("schema.sql", SCHEMA), ("limit.toml", invalid.as_str())];
     let rejected = deploy(&server, "limits", &files, Some(&seen));
@@ -235,7 +236,8 @@ fn stale_or_invalid_deployment_changes_nothing() {
     // Exactly one of several concurrent deployments with the same `If-Match` value may succeed.
     let changes = thread::scope(|scope| {
         let change = |limit| {
-            let (server, seen) = (&server, &seen);
+            let server = &server;
+            let seen = &seen;
             scope.spawn(move || {
                 let policy = policy(limit);
                 deploy(server, "limits", &[("schema.sql", SCHEMA), ("limit.toml", &policy)], Some(seen))

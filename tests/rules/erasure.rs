@@ -57,7 +57,9 @@ fn erasure_purges_the_log_spare_segments_and_snapshots() {
     let snapshot = |server: &Server| http::post_json(server.http, "/api/v1/admin/snapshot", "{}");
     // Full log segments are retained as spare files for reuse, and still contain their old records.
     for round in 0..3 {
-        (0..150).for_each(|number| drop(pay(&server, JANE, 1 + round * 150 + number)));
+        for number in 0..150 {
+            drop(pay(&server, JANE, 1 + round * 150 + number));
+        }
         assert_eq!(snapshot(&server).unwrap().status, 200);
     }
     let first = pay(&server, JOHN, 0);
@@ -84,7 +86,9 @@ fn erasure_preserves_decisions_and_points_of_others() {
     };
     let rules =
         |words: &str| run_cli(&server, &["rules"].into_iter().chain(words.split(' ')).collect::<Vec<_>>());
-    (1..=3).for_each(|id| assert_eq!(spend("tom", id, 90_000), "BLOCK"));
+    for id in 1..=3 {
+        assert_eq!(spend("tom", id, 90_000), "BLOCK");
+    }
     // In a different partition, the same ID identifies a separate event.
     assert_eq!(spend("ruth", 3, 100), "PASS");
     rules("ledger give wallet.heat ruth 10");

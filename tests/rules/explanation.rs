@@ -219,8 +219,9 @@ fn explanations_survive_a_column_type_change() {
     deploy_uses(&server, "user.uses.sum(u, u.size) > 5");
     let mut explained = Vec::new();
     for ids in [["a", "b"], ["c", "d"]] {
-        ids.into_iter()
-            .for_each(|id| drop(server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": 9 }))));
+        for id in ids {
+            drop(server.post_ok("/uses", &json!({ "who": 7, "id": id, "size": 9 })));
+        }
         explained.push((ids[1], explain(&server, ids[1])));
         server.volt_sql("ALTER TABLE uses ALTER COLUMN size DECIMAL");
     }
@@ -251,7 +252,8 @@ fn cursor_misses_no_decision_under_concurrent_load() {
     const EVENTS: usize = 100;
     let server = Server::with(&Settings::default());
     deploy_uses(&server, "size > 5");
-    let (mut listed, mut cursor) = (std::collections::BTreeSet::new(), "0".to_string());
+    let mut listed = std::collections::BTreeSet::new();
+    let mut cursor = "0".to_string();
     let address = server.http;
     let mut poll = || {
         let page = http::get(address, &format!("/api/v1/decisions?limit=1000&after={cursor}"))
@@ -266,11 +268,13 @@ fn cursor_misses_no_decision_under_concurrent_load() {
             assert_eq!(http::post_json(address, "/uses", &event).expect("a response").status, 200);
         }
     };
-    let callers = Vec::from_iter((0..CALLERS).map(|caller| std::thread::spawn(move || send(caller))));
+    let callers: Vec<_> = (0..CALLERS).map(|caller| std::thread::spawn(move || send(caller))).collect();
     while !callers.iter().all(|caller| caller.is_finished()) {
         poll();
     }
-    callers.into_iter().for_each(|caller| caller.join().expect("all requests succeed"));
+    for caller in callers {
+        caller.join().expect("all requests succeed");
+    }
     poll();
     assert_eq!(listed.len(), CALLERS * EVENTS);
 }

@@ -19,7 +19,8 @@ fn get(server: &Server, path: &str) -> Json {
 }
 
 fn call(server: &Server, procedure: &str, parameters: Json) {
-    let (path, body) = (format!("/api/v1/procedures/{procedure}"), json!({ "parameters": parameters }));
+    let path = format!("/api/v1/procedures/{procedure}");
+    let body = json!({ "parameters": parameters });
     let reply = server.post(&path, &body);
     assert_eq!(reply.status, 200, "{procedure}: {}", reply.body);
 }
@@ -42,7 +43,9 @@ fn metro() -> Server {
 #[test]
 fn a_tap_is_explained_by_the_taps_before_it() {
     let server = metro();
-    (1..=7).for_each(|station| tap(&server, 4242, station * 5, station));
+    for station in 1..=7 {
+        tap(&server, 4242, station * 5, station);
+    }
     call(&server, "ProcessExit", json!([4242, MORNING_MS + 6 * MINUTE_MS, 9, -1, 0]));
     let history = &get(&server, "decisions/about/4242")["histories"][0];
     assert_eq!((&history["kind"], &history["row"]["balance"]), (&json!("card"), &json!(750)));
@@ -73,7 +76,9 @@ fn a_tap_is_explained_by_the_taps_before_it() {
 #[test]
 fn simultaneous_taps_have_distinct_ids_and_share_a_page() {
     let server = metro();
-    [0, 1, 1, 1].into_iter().for_each(|minute| tap(&server, 4242, minute, 4));
+    for minute in [0, 1, 1, 1] {
+        tap(&server, 4242, minute, 4);
+    }
     let history = &get(&server, "decisions/about/4242?limit=1")["histories"][0];
     assert_eq!(pluck(&history["events"], "rules"), [json!(["double_tap"]), json!(["double_tap"]), json!([])]);
     for id in pluck(&history["events"], "id") {
@@ -91,7 +96,9 @@ fn the_newest_taps_are_listed_with_the_check_that_they_failed() {
     call(&server, "CARDS.insert", json!({ "card_id": 2, "enabled": 0 }));
     call(&server, "CARDS.insert", json!({ "card_id": 3, "balance": 249 }));
     call(&server, "CARDS.insert", json!({ "card_id": 4, "card_type": 1, "expires": 0 }));
-    (1..=4).for_each(|card| tap(&server, card, card.into(), card.into()));
+    for card in 1..=4 {
+        tap(&server, card, card.into(), card.into());
+    }
     tap(&server, 4242, 5, 1);
     let declined = get(&server, "decisions?outcome=reject,block");
     let reasons = [
@@ -127,11 +134,12 @@ fn the_events_of_a_device_are_gathered_from_all_partitions() {
         rule = [{ name = "shared", when = 'device.visits.within("1h").size() >= 18', action = "REJECT", reason = "Shared" }]
         otherwise = { action = "ACCEPT" }"#;
     deploy_ok(&server, "visits", &[("schema.sql", schema), ("visit.toml", policy)], None);
-    (0..20).for_each(|who| {
+    for who in 0..20 {
         call(&server, "Visit", json!([who, MORNING_MS * 1000 + who, format!("v{who}"), "d1"]))
-    });
+    }
 
-    let (mut guests, mut query) = (Vec::new(), String::new());
+    let mut guests = Vec::new();
+    let mut query = String::new();
     for length in [3, 3, 3, 3, 3, 3, 2] {
         let history =
             &get(&server, &format!("decisions/about/d1?kind=device&limit=3{query}"))["histories"][0];

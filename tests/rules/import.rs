@@ -24,7 +24,8 @@ malformed
 
 #[test]
 fn repeated_import_stores_each_row_once_and_decides_nothing() {
-    let (server, directory) = (Server::start(), tempfile::tempdir().unwrap());
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
     fs::create_dir(directory.path().join("shop")).unwrap();
     for (name, text) in [("shop/schema.sql", SCHEMA), ("shop/sales.toml", POLICY), ("past.csv", EVENTS)] {
         fs::write(directory.path().join(name), text).unwrap();

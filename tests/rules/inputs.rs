@@ -82,7 +82,8 @@ fn misspelled_field_is_logged_or_rejected_in_every_record_format() {
         ("avro", avro, "\x02?\x06Ann"),
         ("protobuf", protobuf, "\0\x0a\x01?\x12\x03Ann"),
     ] {
-        let (server, policy) = (Server::start(), POLICY.replace("json", format));
+        let server = Server::start();
+        let policy = POLICY.replace("json", format);
         let record = |id: &str, name: &str| {
             let schema =
                 json!({ "schemaType": format.to_uppercase(), "schema": schema.replace("NAME", name) });
@@ -108,7 +109,8 @@ fn response_header_names_a_misspelled_field() {
     use std::io::{Read as _, Write as _};
     let server = Server::start();
     deploy_ok(&server, "site", &pack(POLICY), None);
-    let (body, mut response) = (r#"{"id": "a", "user\nname": "Ann"}"#, String::new());
+    let body = r#"{"id": "a", "user\nname": "Ann"}"#;
+    let mut response = String::new();
     let head = "POST /visits HTTP/1.0\r\nHost: localhost\r\nContent-Type: application/json";
     let mut socket = std::net::TcpStream::connect(server.http).unwrap();
     write!(socket, "{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len()).unwrap();
@@ -118,12 +120,13 @@ fn response_header_names_a_misspelled_field() {
 
 #[test]
 fn import_splits_large_events_and_rejects_oversized_options() {
-    let (server, path) = (Server::start(), "/api/v1/packs/site/policies/Visit/import");
+    let server = Server::start();
+    let path = "/api/v1/packs/site/policies/Visit/import";
     let schema = SCHEMA.replace("user_name VARCHAR(9)", "user_name TEXT");
     let policy = POLICY.replace(r#", visitor = "user_name""#, "");
     let policy = policy.replace("lowerAscii()", r#"replace("a", user_name)"#);
     deploy_ok(&server, "site", &[("schema.sql", schema.as_str()), ("visit.toml", policy.as_str())], None);
-    let rows = Vec::from_iter((0..7).map(|id| json!([id, "2026-03-02 10:00:00", "a".repeat(500)])));
+    let rows: Vec<_> = (0..7).map(|id| json!([id, "2026-03-02 10:00:00", "a".repeat(500)])).collect();
     let mut body = json!({ "columns": ["id", "at", "user_name"], "rows": rows });
     let result = server.post_ok(path, &body);
     assert_eq!(json!([result["imported"], result["duplicates"]]), json!([7, 0]), "{result}");

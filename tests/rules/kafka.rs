@@ -105,8 +105,8 @@ fn records_are_decided_by_account_risk_level() {
         ("tx1004", "PASS", Json::Null),
     ];
     for ((key, record), (id, decision, severity)) in decided.iter().zip(expected) {
-        let (transaction_id, actual) =
-            (&record["TRANSACTION_ID"], (&record["DECISION"], &record["SEVERITY"]));
+        let transaction_id = &record["TRANSACTION_ID"];
+        let actual = (&record["DECISION"], &record["SEVERITY"]);
         assert_eq!((key.as_str(), transaction_id), (id, &json!(id)));
         assert_eq!(actual, (&json!(decision), &severity), "{record}");
     }
@@ -229,7 +229,7 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     assert_eq!(count(&server, "action = 'REVIEW' AND who IN (1, 102)"), Some(2));
     assert_eq!(count(&server, "action = 'BLOCK'"), Some(18));
     assert_eq!(count(&server, "who >= 0"), Some(23));
-    let reasons = Vec::from_iter(read(&server, "visits.errors", 3).iter().map(reason));
+    let reasons: Vec<_> = read(&server, "visits.errors", 3).iter().map(reason).collect();
     let count_of = |text: &str| reasons.iter().filter(|reason| reason.contains(text)).count();
     assert_eq!((count_of("who: "), count_of("a different device_id")), (2, 1), "{reasons:?}");
 
@@ -243,7 +243,8 @@ fn topic_switches_to_multi_partition_evaluation_when_rules_require_it() {
     produce_visits(&server, &[visit(107, ""), visit(108, "")]);
     let explanation =
         |id: &str| http::get(server.http, &format!("/api/v1/decisions/{id}")).expect("a response").body;
-    let (listed, empty) = (explanation("v1"), explanation("v108"));
+    let listed = explanation("v1");
+    let empty = explanation("v108");
     assert!(listed.contains("second adds this device_id to list shared"), "{listed}");
     assert!(empty.contains("REVIEW: second.") && !empty.contains("to list"), "{empty}");
 }
@@ -280,7 +281,7 @@ fn counted_visit(who: i32, id: i32) -> Json {
 fn large_batch_is_evaluated_in_order() {
     let server = Server::start();
     deploy_counted_visits(&server, "CREATE TOPIC visits\nEXECUTE PROCEDURE Visit;", "");
-    let records = Vec::from_iter((0..900).map(|id| counted_visit(1 + id % 6, id)));
+    let records: Vec<_> = (0..900).map(|id| counted_visit(1 + id % 6, id)).collect();
     produce_to(&server, "visits", &records, true);
     for (action, expected) in [("ACCEPT", "id < '0600'"), ("REVIEW", "id >= '0600'")] {
         let count = format!("SELECT COUNT(*) FROM visits WHERE action = '{action}' AND {expected}");
@@ -318,7 +319,7 @@ fn events_without_ids_get_unique_decision_ids_across_partitions() {
     let pack = json!({ "files": { "schema.sql": schema, "uses.toml": policy } }).to_string();
     let deployed = server.post("/api/v1/packs/uses", &pack);
     assert_eq!(deployed.status, 200, "{}", deployed.body);
-    produce_to(&server, "used", &Vec::from_iter((0..EVENTS).map(|who| json!({ "who": who }))), true);
+    produce_to(&server, "used", &(0..EVENTS).map(|who| json!({ "who": who })).collect::<Vec<_>>(), true);
     let query = json!({ "sql": "SELECT COUNT(DISTINCT id) FROM uses" }).to_string();
     let counted = server.post("/api/v1/sql", &query).body;
     assert!(counted.contains(&format!("[[{EVENTS}]]")), "{counted}");

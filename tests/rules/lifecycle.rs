@@ -66,18 +66,19 @@ fn spend(server: &Server, wallet: u32, id: u32, cents: u32) -> Json {
 fn assert_logged(server: &Server, kind: &str, author: Option<&str>) {
     let response = http::get(server.http, "/api/v1/packs/wallet/history").expect("a response").json();
     let ruleset = response["history"].as_array().and_then(|all| all.last()?["ruleset"].as_str());
-    let (ruleset, author) = (ruleset.expect("an entry"), author.map(|name| format!(" author={name:?}")));
+    let ruleset = ruleset.expect("an entry");
+    let author = author.map(|name| format!(" author={name:?}"));
     let fields = format!("kind={kind:?} pack=\"wallet\" ruleset={ruleset}{}", author.unwrap_or_default());
     server.wait_for_log(&format!("rules changed {fields}\n"));
 }
 
 #[test]
 fn change_is_backtested_deployed_demoted_and_rolled_back() {
-    let (analyst, mut server) = (
-        Analyst::new(),
-        Server::with(&Settings { packs: vec![pack_directory("wallet")], ..Settings::default() }),
-    );
-    (0..42).for_each(|id| assert_eq!(spend(&server, id, id, id * 1000), "PASS"));
+    let analyst = Analyst::new();
+    let mut server = Server::with(&Settings { packs: vec![pack_directory("wallet")], ..Settings::default() });
+    for id in 0..42 {
+        assert_eq!(spend(&server, id, id, id * 1000), "PASS");
+    }
     analyst.write("bank.csv", "\"day, in May\";reference;sum\n1;s41;1,5\n2;s3;2\n2;nobody;3\n");
     analyst.rules(
         &server,
@@ -141,10 +142,8 @@ fn change_is_backtested_deployed_demoted_and_rolled_back() {
 
 #[test]
 fn casework_commands_act_on_one_customer() {
-    let (analyst, server) = (
-        Analyst::new(),
-        Server::with(&Settings { packs: vec![pack_directory("wallet")], ..Settings::default() }),
-    );
+    let analyst = Analyst::new();
+    let server = Server::with(&Settings { packs: vec![pack_directory("wallet")], ..Settings::default() });
     analyst.rules(&server, "ledger give wallet.watched w1 --for 1h", "w1 has a balance of 1");
     assert_eq!(spend(&server, 1, 1, 1), "REVIEW");
     analyst.rules(&server, "suppress wallet.spends w1 --for 1h --author cleo", "w1 is exempt from");
@@ -182,7 +181,8 @@ fn casework_commands_act_on_one_customer() {
 fn four_eyes_approval_requires_an_identical_change() {
     let settings =
         Settings { packs: vec![pack_directory("wallet")], keys: "four_eyes = true", ..Settings::default() };
-    let (analyst, server) = (Analyst::new(), Server::with(&settings));
+    let analyst = Analyst::new();
+    let server = Server::with(&settings);
     for (id, (limit, author)) in (0..).zip([("100", "ann"), ("100", "Ann"), ("200", "bob --guard 1d")]) {
         analyst.edit(&[("50000", limit)]);
         analyst.rules(&server, &format!("deploy ~/wallet --author {author}"), "is proposed");
@@ -240,10 +240,10 @@ fn approver_cannot_tighten_or_loosen_a_guard() {
 
 #[test]
 fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
-    let (keys, shell) =
-        ("four_eyes = false\ntoken_key_file = 'key'", "printf %040d 1 >key; printf %040d 2 >other");
-    let (analyst, mut cluster) =
-        (Analyst::new(), Cluster::start(&Settings { keys, shell, ..Settings::default() }));
+    let keys = "four_eyes = false\ntoken_key_file = 'key'";
+    let shell = "printf %040d 1 >key; printf %040d 2 >other";
+    let analyst = Analyst::new();
+    let mut cluster = Cluster::start(&Settings { keys, shell, ..Settings::default() });
     let leader = cluster.leader();
     let other = &mut cluster.nodes[(leader + 1) % 3];
     other.kill();
@@ -273,7 +273,8 @@ fn leader_honors_four_eyes_and_token_key_of_other_nodes() {
 
 #[test]
 fn deployments_and_findings_survive_leader_failover() {
-    let (analyst, mut cluster) = (Analyst::new(), Cluster::start(&Settings::default()));
+    let analyst = Analyst::new();
+    let mut cluster = Cluster::start(&Settings::default());
     let rounds = failovers() as u32;
     for round in 0..rounds {
         let leader = cluster.leader();
@@ -285,7 +286,9 @@ fn deployments_and_findings_survive_leader_failover() {
         ]);
         analyst.rules(node, "deploy ~/wallet", "active");
         analyst.rules(node, &format!("edit-list sanctioned_payees {round}"), "1 put");
-        (round * 30..(round + 1) * 30).for_each(|id| assert_eq!(spend(node, id, id, 90_000), "BLOCK"));
+        for id in round * 30..(round + 1) * 30 {
+            assert_eq!(spend(node, id, id, 90_000), "BLOCK");
+        }
         analyst.write("fraud.csv", &format!("s{round},fraud\n"));
         analyst.rules(node, "label wallet.spends ~/fraud.csv", "1 labeled");
         cluster.fail_over();
@@ -305,7 +308,9 @@ fn deployments_and_findings_survive_leader_failover() {
             .then_some(all)
     };
     let alerts = wait::until(alerts).expect("all findings are published");
-    (0..rounds * 30).for_each(|id| assert_eq!(alerts.matches(&format!("\"s{id}\"")).count(), 1, "s{id}"));
+    for id in 0..rounds * 30 {
+        assert_eq!(alerts.matches(&format!("\"s{id}\"")).count(), 1, "s{id}");
+    }
     assert_eq!(alerts.matches("known_fraud").count() as u32, rounds);
     let frozen = node.volt_sql("SELECT COUNT(*) FROM wallets");
     assert_eq!(frozen, Some(Value::BigInt(rounds.into())));

@@ -17,10 +17,8 @@ const JSON: &str = "application/json";
 const KEY_LINE: &str = "token_key_file = 'key'";
 
 fn start(packs: &[&str]) -> Server {
-    let (packs, shell) = (
-        packs.iter().copied().map(pack_directory).collect(),
-        "echo a-key-that-is-long-enough-for-tokens >key",
-    );
+    let packs = packs.iter().copied().map(pack_directory).collect();
+    let shell = "echo a-key-that-is-long-enough-for-tokens >key";
     Server::with(&Settings { packs, keys: KEY_LINE, shell, ..Settings::default() })
 }
 

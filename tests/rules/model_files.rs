@@ -42,7 +42,7 @@ fn files(model: &str) -> [(&str, &str); 3] {
 
 /// Runs a command in `directory`, and returns its output as an error if it fails.
 fn cli(server: &Server, directory: &Path, line: &str) -> Result<String, String> {
-    let mut command = server.command(&Vec::from_iter(line.split(' ')));
+    let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
     let output = command.args(["--url", &server.http.to_string()]).current_dir(directory).output().unwrap();
     let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
     if output.status.success() { Ok(text) } else { Err(text) }
@@ -56,7 +56,8 @@ fn score(server: &Server, id: &str) -> f64 {
 #[test]
 fn large_models_survive_restart_and_failover() {
     let [home, elsewhere] = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let (first, second) = (model(1.5, LARGE), model(2.5, LARGE));
+    let first = model(1.5, LARGE);
+    let second = model(2.5, LARGE);
     let pack = write_pack(home.path(), "shop", &files(&first));
     let mut cluster = Cluster::start(&Settings::default());
     let run = |node: &Server, line: &str| cli(node, home.path(), line).unwrap();
@@ -88,7 +89,8 @@ fn large_models_survive_restart_and_failover() {
 
 #[test]
 fn configured_model_is_stored_and_removed_model_is_an_error() {
-    let (home, first) = (tempfile::tempdir().unwrap(), model(1.5, LARGE));
+    let home = tempfile::tempdir().unwrap();
+    let first = model(1.5, LARGE);
     let pack = write_pack(home.path(), "shop", &files(&first));
     let mut server = Server::with(&Settings { packs: vec![pack.clone()], ..Settings::default() });
     assert_eq!(score(&server, "a"), 1.5);
@@ -115,7 +117,9 @@ fn configured_model_is_stored_and_removed_model_is_an_error() {
 
 #[test]
 fn inline_model_keeps_its_ruleset_and_failing_tests_block_deployment() {
-    let (home, server, inline) = (tempfile::tempdir().unwrap(), Server::start(), model(1.5, 0));
+    let home = tempfile::tempdir().unwrap();
+    let server = Server::start();
+    let inline = model(1.5, 0);
     let ruleset = deploy_ok(&server, "shop", &files(&inline), None);
     let pack = write_pack(home.path(), "shop", &files(&inline));
     let case = "[[case]]\nname = 'blocks'\n[[case.event]]\nat = '2026-03-02 10:00:00'

@@ -50,8 +50,9 @@ impl Checkout {
 /// Returns a server and an engineer's outdated copy of the pack. The copy lacks a rule that an analyst
 /// deployed later.
 fn stale_checkout() -> (Server, Checkout) {
-    let (server, engineer, analyst) =
-        (Server::start(), Checkout::new("engineer"), Checkout::empty("analyst"));
+    let server = Server::start();
+    let engineer = Checkout::new("engineer");
+    let analyst = Checkout::empty("analyst");
     engineer.run(&server, "deploy", true);
     analyst.run(&server, "pull", true);
     analyst.edit("spends.toml", |text| text + RULE);
@@ -87,7 +88,8 @@ fn a_manual_merge_resolves_a_conflict_and_a_rollback_causes_one() {
 
 #[test]
 fn one_directory_deploys_to_several_servers() {
-    let (servers, copy) = ([Server::start(), Server::start()], Checkout::new("engineer"));
+    let servers = [Server::start(), Server::start()];
+    let copy = Checkout::new("engineer");
     for limit in ["500001", "500002", "500003"] {
         copy.edit("spends.toml", |text| text.replace("50000", limit));
         for server in &servers {

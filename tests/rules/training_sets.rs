@@ -109,12 +109,17 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
     let label = |(_, label): (i64, Json)| {
         drop(server.post_ok("/api/v1/packs/shop/policies/pay/labels", &json!({ "labels": [label] })))
     };
-    let (mut responses, mut pending, mut hours) = (Vec::new(), Vec::new(), vec![String::new(); 30]);
+    let mut responses = Vec::new();
+    let mut pending = Vec::new();
+    let mut hours = vec![String::new(); 30];
     for (hour, lines) in (0..).zip(&mut hours) {
         for _ in 0..random.random_range(0..8) {
-            let (id, at_us) = (format!("p{}", responses.len()), START_US + hour * HOUR_US);
+            let id = format!("p{}", responses.len());
+            let at_us = START_US + hour * HOUR_US;
             pending.extract_if(.., |(known_us, _)| *known_us <= at_us).for_each(label);
-            let (customer, cents, at) = (random.random_range(0..5), random.random_range(1..1000), iso(at_us));
+            let customer = random.random_range(0..5);
+            let cents = random.random_range(1..1000);
+            let at = iso(at_us);
             let shop = [None, Some("a"), Some("A"), Some("b"), Some("c")][random.random_range(0..5)];
             let response = server.post_ok(
                 "/pay",
@@ -123,7 +128,8 @@ fn decide_live(server: &Server, random: &mut SmallRng) -> (Vec<Json>, String) {
             let name = ["", "fraud", "genuine"][random.random_range(0..3)];
             let known_us = at_us + random.random_range(0..5) * HOUR_US;
             pending.extend((!name.is_empty()).then(|| (known_us, json!([id, name, iso(known_us)]))));
-            let (shop, action) = (shop.unwrap_or_default(), &response["action"]);
+            let shop = shop.unwrap_or_default();
+            let action = &response["action"];
             let line = format!("{id},{at},{customer},{shop},{cents},{action},{name},{known_us}\n");
             *lines += &line.repeat(random.random_range(1..3));
             responses.push(response);
@@ -140,7 +146,8 @@ fn offline_and_server_exports_equal_live_features() {
         let workspace = Workspace::new(SCHEMA, effects, features);
         let server =
             Server::with(&Settings { packs: vec![workspace.0.path().join("shop")], ..Settings::default() });
-        let (online, offline) = (format!("--http {}", server.http), "--events e.csv --label-time known");
+        let online = format!("--http {}", server.http);
+        let offline = "--events e.csv --label-time known";
         workspace.rules(&format!("export shop --output t.parquet {online}"), 1, "nothing to evaluate for");
         let (responses, file) = decide_live(&server, &mut SmallRng::seed_from_u64(seed));
         workspace.write("e.csv", &file);
@@ -179,14 +186,15 @@ fn offline_run_expires_rows_and_fires_delayed_rules() {
     workspace.write("a.csv", "at;customer_id;cents\n03/04/2026;1;2\n03/01/2026;1;1\n");
     workspace.write("b.csv", "cents,at,customer_id\r\n2,2026-03-02,1\r\n2.0,2026/03/02 13:00,1\r\n");
     let rows = workspace.export("--events a.csv --events pay=b.csv --map id=#row --time-format %m/%d/%Y");
-    let features = Vec::from_iter(rows.iter().map(|row| format!("{} {}", row[5], row[6])));
+    let features: Vec<_> = rows.iter().map(|row| format!("{} {}", row[5], row[6])).collect();
     assert_eq!(features, ["0 0", "1 0", "2 5", "1 5"]);
 }
 
 #[test]
 fn problems_in_event_files_are_reported() {
     let workspace = Workspace::new(SCHEMA, "", &FEATURES[..8]);
-    let (header, row) = ("id,at,customer_id,cents", "p,2026-03-02,1,900");
+    let header = "id,at,customer_id,cents";
+    let row = "p,2026-03-02,1,900";
     for (file, options, code, expected) in [
         (String::new(), "", 1, "e.csv is empty"),
         (header.to_string(), "", 1, "there are no events"),

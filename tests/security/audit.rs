@@ -43,7 +43,9 @@ fn acknowledged_changes_stay_in_audit_log_after_kill() {
 #[test]
 fn verify_detects_modified_removed_and_truncated_rows() {
     let server = Server::with(&secured());
-    ["ann", "bob", "eve"].iter().for_each(|name| add_user(&server, name, &["auditor"]));
+    for name in ["ann", "bob", "eve"].iter() {
+        add_user(&server, name, &["auditor"]);
+    }
     let verified = printed(&command(&server, &["audit", "verify"], ""), true);
     let anchor = verified.trim().rsplit(' ').next().unwrap();
     assert!(printed(&command(&server, &["audit", "show"], ""), true).contains("user bob: created"));
@@ -79,8 +81,8 @@ fn exported_audit_log_can_be_verified() {
     let server = Server::with(&Settings { dynamic_sections, partitions: 2, ..secured() });
     add_user(&server, "ann", &["auditor"]);
     let arrived = wait::until(|| {
-        let (records, mut lines) =
-            (fetch(&mut KafkaClient::connect(&target), "TOLLGATE_AUDIT").records.0.concat(), String::new());
+        let records = fetch(&mut KafkaClient::connect(&target), "TOLLGATE_AUDIT").records.0.concat();
+        let mut lines = String::new();
         for batch in Batches::new(records.into()) {
             let records = batch.unwrap().records(1 << 20).unwrap();
             records.for_each(|record| {

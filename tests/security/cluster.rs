@@ -11,7 +11,8 @@ use crate::support::{
 fn all_nodes_accept_same_users_across_failover() {
     let mut cluster = Cluster::start(&secured());
     let leader = cluster.leader();
-    let (near, far) = ((leader + 1) % 3, (leader + 2) % 3);
+    let near = (leader + 1) % 3;
+    let far = (leader + 2) % 3;
     add_user_with(&cluster.nodes[near], "gate", &["SQLREAD", "MONITOR"]);
     let cookie = begin_session(&cluster.nodes[near], "gate");
     let follower = &cluster.nodes[far];
@@ -45,7 +46,8 @@ fn all_nodes_accept_same_users_across_failover() {
 
 #[test]
 fn client_certificate_identity_is_forwarded_over_cluster_tls() {
-    let (clients, nodes) = (Authority::new(), Authority::new());
+    let clients = Authority::new();
+    let nodes = Authority::new();
     let (certificate, key) = nodes.issue("node");
     let dynamic_sections = format!(
         "[cluster.tls]\ncertificate = {certificate:?}\nkey = {key:?}\nca = {:?}\n{}client_ca = {:?}\nclient_certificates = 'optional'\n",

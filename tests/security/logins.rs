@@ -212,7 +212,8 @@ fn replayed_login_is_rejected_and_audited() {
     };
     let (mut honest, challenge) = begin();
     let parts: Vec<&str> = challenge.split(',').collect();
-    let (mut salted, salt) = ([0; 32], STANDARD.decode(&parts[1][2..]).unwrap());
+    let mut salted = [0; 32];
+    let salt = STANDARD.decode(&parts[1][2..]).unwrap();
     pbkdf2::derive(
         pbkdf2::PBKDF2_HMAC_SHA256,
         parts[2][2..].parse().unwrap(),
@@ -221,7 +222,8 @@ fn replayed_login_is_rejected_and_audited() {
         &mut salted,
     );
     let sign = |key: &[u8], text: &str| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), text.as_bytes());
-    let (key, unsigned) = (sign(&salted, "Client Key"), format!("c=biws,{}", parts[0]));
+    let key = sign(&salted, "Client Key");
+    let unsigned = format!("c=biws,{}", parts[0]);
     let signature = sign(
         digest::digest(&digest::SHA256, key.as_ref()).as_ref(),
         &format!("n=admin,r=abc,{challenge},{unsigned}"),

@@ -215,7 +215,8 @@ fn reasons_stay_masked_in_ledgers_and_lists_after_rule_change() {
     let decision_paths =
         ["decisions", "decisions/o2", "decisions/about/7", "packs/shop/policies/orders/reviews"];
     for path in decision_paths.into_iter().chain(["packs/shop/ledgers/heat/7", "lists/buyers"]) {
-        let (masked, unmasked) = (get("clerk", path), get("officer", path));
+        let masked = get("clerk", path);
+        let unmasked = get("officer", path);
         assert!(
             unmasked.contains(&format!("{EMAIL}! is")) && !masked.contains("ann@"),
             "{path}: {masked}\n{unmasked}"

@@ -320,7 +320,8 @@ fn anonymous_clients_get_only_health_and_console_files() {
 fn user_changes_apply_to_open_connections() {
     let server = Server::with(&secured());
     add_user_with(&server, "gate", &["SQLREAD", "STREAMREAD"]);
-    let (mut volt, mut kafka) = (volt(&server, "gate"), kafka(&server, "gate"));
+    let mut volt = volt(&server, "gate");
+    let mut kafka = kafka(&server, "gate");
     assert!(ad_hoc::response(&mut volt, "SELECT * FROM stations").is_success());
     assert_eq!(fetch(&mut kafka, "FRAUD").error, ErrorCode::None);
     administer(&server, "POST", "/api/v1/roles/gate", &json!({ "grants": [] }));
@@ -344,7 +345,9 @@ fn bonus_files(server: &Server) -> Json {
 fn four_eyes_requires_two_authenticated_users() {
     let packs = vec![concat!(env!("CARGO_MANIFEST_DIR"), "/procedures/packs/bonus").into()];
     let server = Server::with(&Settings { packs, keys: "four_eyes = true", ..secured() });
-    ["ann", "bob"].iter().for_each(|name| add_user(&server, name, &["analyst"]));
+    for name in ["ann", "bob"].iter() {
+        add_user(&server, name, &["analyst"]);
+    }
     let mut files = bonus_files(&server);
     files["claims.toml"] = files["claims.toml"].as_str().unwrap().replace(">= 3", ">= 4").into();
     let deploy = |name, author| {

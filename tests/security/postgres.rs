@@ -15,7 +15,8 @@ fn permissions_filter_rows_and_catalog() {
         assert_eq!(rejection.as_deref(), Some("E 28P01: invalid user name or password"));
     }
     assert_recorded(&server, "login_refused|clerk|postgres 127.0.0.1|wrong password");
-    let (mut admin, mut clerk) = (postgres(&server, "admin"), postgres(&server, "clerk"));
+    let mut admin = postgres(&server, "admin");
+    let mut clerk = postgres(&server, "clerk");
     // Table sizes are published periodically, so a new table does not appear immediately.
     let is_measured =
         || admin.query("SELECT table_name FROM tollgate.partitions").contains("D people").then_some(());

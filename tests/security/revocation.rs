@@ -21,7 +21,8 @@ fn grant(server: &Server, grants: &[&str]) {
 /// Sends the headers of a request and waits until the server asks for its body.
 fn begin_post(server: &Server, path: &str, body: &str) -> TcpStream {
     let mut socket = TcpStream::connect(server.http).unwrap();
-    let (login, length) = (STANDARD.encode(format!("sam:{PASSWORD}")), body.len());
+    let login = STANDARD.encode(format!("sam:{PASSWORD}"));
+    let length = body.len();
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: localhost\r\nAuthorization: Basic {login}\r\nConnection: close\r\n\
          Content-Type: application/json\r\nContent-Length: {length}\r\nExpect: 100-continue\r\n\r\n"
@@ -41,8 +42,9 @@ fn expect(socket: &mut TcpStream, text: &str) {
 #[test]
 fn connections_do_not_inherit_recreated_user() {
     let server = start(&["SQLREAD"]);
-    let (mut volt, mut postgres, mut kafka) =
-        (volt(&server, "sam"), postgres(&server, "sam"), kafka(&server, "sam"));
+    let mut volt = volt(&server, "sam");
+    let mut postgres = postgres(&server, "sam");
+    let mut kafka = kafka(&server, "sam");
     administer(&server, "DELETE", "/api/v1/users/sam", &json!({}));
     add_user(&server, "sam", &["admin"]);
     assert!(ad_hoc::response(&mut volt, "SELECT 1").status_text.contains("removed"));
@@ -85,7 +87,8 @@ fn revocation_ends_cursors_and_queries_but_grant_does_not() {
 
 #[test]
 fn request_completed_after_revocation_is_denied() {
-    let (server, body) = (start(&["REVIEW"]), r#"{"put": [{"entry": "7"}]}"#);
+    let server = start(&["REVIEW"]);
+    let body = r#"{"put": [{"entry": "7"}]}"#;
     let mut socket = begin_post(&server, "/api/v1/lists/blocked", body);
     grant(&server, &[]);
     socket.write_all(body.as_bytes()).unwrap();
@@ -94,7 +97,8 @@ fn request_completed_after_revocation_is_denied() {
 
 #[test]
 fn revocation_aborts_a_download() {
-    let (server, body) = (start(&["SQLREAD"]), json!({ "sql": LARGE }).to_string());
+    let server = start(&["SQLREAD"]);
+    let body = json!({ "sql": LARGE }).to_string();
     let mut socket = begin_post(&server, "/api/v1/sql", &body);
     socket.write_all(body.as_bytes()).unwrap();
     expect(&mut socket, "HTTP/1.1 200");

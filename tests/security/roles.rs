@@ -25,7 +25,8 @@ fn schema_role_grants_permissions_until_dropped() {
     assert!(conflict.unwrap().body.contains("is declared in the schema"));
     server.kill();
     server.restart();
-    let (mut rita, mut mona) = (volt(&server, "rita"), volt(&server, "mona"));
+    let mut rita = volt(&server, "rita");
+    let mut mona = volt(&server, "mona");
     assert!(ad_hoc::response(&mut rita, "SELECT * FROM notes").is_success());
     assert!(!ad_hoc::response(&mut rita, "INSERT INTO notes VALUES (1)").is_success());
     assert!(

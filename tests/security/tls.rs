@@ -25,7 +25,8 @@ fn ports_reject_plaintext_and_old_tls_versions() {
     assert!(KafkaClient::connect(&server).try_request(11, &fetch_request("FRAUD")).is_err());
     for (name, port) in [("volt", server.volt), ("http", server.http), ("kafka", server.kafka)] {
         assert_recorded(&server, &format!("login_refused||{name} 127.0.0.1|TLS: the client did not use TLS"));
-        let (mut stream, mut response) = (TcpStream::connect(port).unwrap(), Vec::new());
+        let mut stream = TcpStream::connect(port).unwrap();
+        let mut response = Vec::new();
         stream.write_all(&old_hello()).unwrap();
         stream.read_to_end(&mut response).unwrap();
         assert_eq!((response[0], response.len()), (0x15, 7), "{name} responds only with a TLS alert");
@@ -71,7 +72,8 @@ fn client_certificate_authenticates_common_name() {
             Connection::open_as(&server.volt.into(), credentials).is_ok(),
         ]
     };
-    let (valid, untrusted) = (authority.issue("gate-7"), Authority::new());
+    let valid = authority.issue("gate-7");
+    let untrusted = Authority::new();
     assert_eq!(can_log_in(&with(Some(valid))), [true; 2]);
     assert_eq!(can_log_in(&with(Some(authority.issue("gate-8")))), [false; 2]);
     assert_eq!(can_log_in(&with(Some(untrusted.issue("gate-7")))), [false; 2]);
@@ -80,7 +82,8 @@ fn client_certificate_authenticates_common_name() {
 
 #[test]
 fn certificate_is_reloaded_without_restart() {
-    let (old, new) = (Authority::new(), Authority::new());
+    let old = Authority::new();
+    let new = Authority::new();
     let server = start_with_tls(&old, "");
     let mut before = server.connect();
     let (certificate, key) = new.issue("server");

@@ -23,7 +23,8 @@ impl Clock {
 
     /// Skews one clock, or makes one or all of them jump by up to 100 days.
     pub(super) fn disturb(mut clocks: Vec<&mut Clock>, rng: &mut SmallRng) {
-        let (one, jump_us) = (rng.random_range(0..clocks.len()), rng.random_range(-100..=100) * DAY_US);
+        let one = rng.random_range(0..clocks.len());
+        let jump_us = rng.random_range(-100..=100) * DAY_US;
         match rng.random_range(0..4) {
             0 => clocks.iter_mut().for_each(|clock| clock.error_us = jump_us),
             1 => clocks[one].error_us = jump_us,

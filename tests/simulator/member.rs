@@ -185,7 +185,9 @@ impl Member {
 
     /// Gives a stopped member an empty disk and a new member ID.
     pub(super) fn wipe(&mut self, id: u64) {
-        (self.id, self.disk, self.corrupted) = (id, FaultyDisk::new(id), BTreeSet::new());
+        self.id = id;
+        self.disk = FaultyDisk::new(id);
+        self.corrupted = BTreeSet::new();
     }
 
     /// Recovers from the disk, as the server does.
@@ -204,7 +206,7 @@ impl Member {
             ..LogConfig::default()
         };
         let mut opened = log::open(disk.clone(), Path::new(LOG), config)
-            .unwrap_or_else(|e| panic!("member {} cannot open its log: {e}", self.id));
+            .unwrap_or_else(|error| panic!("member {} cannot open its log: {error}", self.id));
         let disk_tier =
             SimulatedTier::new(&self.disk, self.registry.catalog(), seed ^ u64::from(self.incarnation) << 32);
         let recovery = Recovery {
@@ -220,7 +222,7 @@ impl Member {
         };
         let log = opened.take_group(GROUP);
         let state = recovery.run(&log, log.committed_index());
-        let mut state = state.unwrap_or_else(|e| panic!("member {} cannot recover: {e:#}", self.id));
+        let mut state = state.unwrap_or_else(|error| panic!("member {} cannot recover: {error:#}", self.id));
         // A small entry cache often forces the leader to read entries for followers back from disk.
         let config = MemberConfig {
             member: self.id,
@@ -231,8 +233,8 @@ impl Member {
         };
         let mut consensus = Consensus::new(config, log).expect("valid log");
         state.snapshots.report(&mut consensus);
-        let (to_compare, high_watermarks) =
-            (SnapshotQueue::default(), Arc::new(HighWatermarks::new(PARTITIONS)));
+        let to_compare = SnapshotQueue::default();
+        let high_watermarks = Arc::new(HighWatermarks::new(PARTITIONS));
         for partition in &mut state.partitions {
             partition.digest_publisher = Some(to_compare.publish());
             partition.attach_high_watermarks(high_watermarks.clone());
@@ -268,8 +270,8 @@ impl Member {
     /// Corrupts the newest snapshot of a random partition, provided that recovery remains possible. The
     /// member must be down.
     pub(super) fn corrupt_snapshot(&mut self, rng: &mut SmallRng) {
-        let (partition, kind) =
-            (rng.random_range(0..PARTITIONS), snapshot_corruption::KINDS[rng.random_range(0..4)]);
+        let partition = rng.random_range(0..PARTITIONS);
+        let kind = snapshot_corruption::KINDS[rng.random_range(0..4)];
         let _ = snapshot_corruption::corrupt_newest(&self.disk, partition, &mut self.corrupted, kind, rng);
     }
 
@@ -307,9 +309,9 @@ impl Member {
         let up = self.up.as_mut().expect("the member is running");
         up.consensus.poll(&mut up.actions);
         let events = if is_behind { Vec::new() } else { std::mem::take(&mut up.actions.events) };
-        events.iter().for_each(|event| {
-            up.engine.handle_event(event).unwrap_or_else(|e| panic!("member {}: {e}", self.id))
-        });
+        for event in events.iter() {
+            up.engine.handle_event(event).unwrap_or_else(|error| panic!("member {}: {error}", self.id))
+        }
         // Allow fewer rounds (log entries) in flight than the server does, so that the engine often has to
         // keep adding transactions to its open blocks before it can propose them.
         let has_capacity = up.engine.rounds_in_flight() < 2;

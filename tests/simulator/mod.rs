@@ -46,7 +46,9 @@ fn run_workload(workload: Workload, members: usize, seed: u64) -> Report {
 
 #[test]
 fn single_node_preserves_acknowledged_writes() {
-    let (mut crashes, mut snapshots, mut rejected) = (0, 0, 0);
+    let mut crashes = 0;
+    let mut snapshots = 0;
+    let mut rejected = 0;
     for seed in seeds(60) {
         let report = run(1, seed);
         crashes += report.crashes;

@@ -170,7 +170,7 @@ fn check_serializable(history: &BTreeMap<i64, Observation>, journal: &BTreeMap<i
             writes.map(|&(key, value)| (key, 2 * value, number)).collect()
         }
     };
-    let mut remaining = Vec::from_iter(history.keys().map(|&number| (number, steps_of(number))));
+    let mut remaining: Vec<_> = history.keys().map(|&number| (number, steps_of(number))).collect();
     remaining.retain(|(_, steps)| !steps.is_empty());
     let mut steps = BTreeSet::from_iter(remaining.iter().flat_map(|(_, steps)| steps).copied());
     let reply_of = |number: i64| (history[&number].replied_us.unwrap_or(i64::MAX), number);

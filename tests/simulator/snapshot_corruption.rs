@@ -55,7 +55,8 @@ pub(super) fn corrupt_newest(
     rng: &mut SmallRng,
 ) -> Option<()> {
     let found = snapshots_of(disk, partition);
-    let (newest, before) = (found.first()?, found.get(1)?);
+    let newest = found.first()?;
+    let before = found.get(1)?;
     if corrupted.contains(newest) || corrupted.contains(before) {
         return None;
     }
@@ -111,8 +112,8 @@ impl Harness {
     fn run_appends(&mut self, calls: i64) {
         for number in self.calls + 1..=self.calls + calls {
             let key = number % 20;
-            let (operation, target) =
-                (Operation::Append { key }, Target::Partition(self.ring.partition_of_int(key)));
+            let operation = Operation::Append { key };
+            let target = Target::Partition(self.ring.partition_of_int(key));
             let sink = self.member.up.as_ref().expect("the member is running").inbox.clone();
             let batch = workload::batch(self.member.registry(), operation, number, target, sink);
             self.member.call(&batch, number);

@@ -78,7 +78,8 @@ fn append(tx: &mut Tx<'_>, id: i64, operation: i64) -> Result<i64, Abort> {
     if operation % ALTER_EVERY == 0 {
         alter(tx, id, operation)?;
     }
-    let (table, now_us) = (tx.tables()[0], Access::now_us(tx));
+    let table = tx.tables()[0];
+    let now_us = Access::now_us(tx);
     dynamic::upsert(tx.store_mut(), table, &[Value::BigInt(id), Value::BigInt(value)], &[], now_us)?;
     let row = [Value::BigInt(id), Value::BigInt(operation), Value::BigInt(value)];
     dynamic::insert(tx.store_mut(), table + 2, &row, now_us)?;
@@ -154,7 +155,8 @@ fn pair(tx: &mut MultiTx<'_>, id: i64, other: i64, operation: i64) -> Result<i64
 
 /// Sometimes omits the second key, so that the call is restarted after it has written.
 fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
-    let (mut reader, mut footprint) = (ParamReader::new(parameters).ok()?, Footprint::default());
+    let mut reader = ParamReader::new(parameters).ok()?;
+    let mut footprint = Footprint::default();
     footprint.add_integer(ring, reader.take_integer()?);
     let other = reader.take_integer()?;
     if reader.take_integer()? % 3 != 0 {
@@ -167,7 +169,8 @@ fn pair_footprint(ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
 pub(super) fn everywhere(tx: &mut MultiTx<'_>, operation: i64) -> Result<i64, Abort> {
     for partition in 0..tx.partitions() {
         let mut tx = tx.partition(partition);
-        let (table, now_us) = (tx.tables()[1], Access::now_us(&tx));
+        let table = tx.tables()[1];
+        let now_us = Access::now_us(&tx);
         dynamic::insert(tx.store_mut(), table, &[Value::BigInt(operation)], now_us)?;
     }
     Ok(operation)

@@ -395,9 +395,10 @@ impl World {
     fn log(&mut self, member: usize) {
         if self.chaos && chance(&mut self.rng, self.faults.disk_failure) {
             let next = self.members[member].disk.operations() + self.rng.random_range(1..4);
-            match self.rng.random_bool(0.5) {
-                true => self.members[member].disk.fail_at(next),
-                false => self.members[member].disk.crash_at(next),
+            if self.rng.random_bool(0.5) {
+                self.members[member].disk.fail_at(next)
+            } else {
+                self.members[member].disk.crash_at(next)
             }
         }
         match self.members[member].write_log() {
@@ -414,13 +415,16 @@ impl World {
             || self.chaos && chance(&mut self.rng, self.faults.executor_lag);
         self.deliver_log_events(member, is_behind);
         let actions = &mut self.members[member].up.as_mut().expect("the member is running").actions;
-        let (frames, fetch) = (std::mem::take(&mut actions.frames), actions.fetch.take());
-        frames.iter().for_each(|(to, frame)| self.send(member, *to, frame));
-        fetch.into_iter().for_each(|offer| self.begin_fetch(member, offer));
-        let (incarnation, up) = (
-            self.members[member].incarnation,
-            self.members[member].up.as_mut().expect("the member is running"),
-        );
+        let frames = std::mem::take(&mut actions.frames);
+        let fetch = actions.fetch.take();
+        for (to, frame) in frames.iter() {
+            self.send(member, *to, frame);
+        }
+        for offer in fetch {
+            self.begin_fetch(member, offer);
+        }
+        let incarnation = self.members[member].incarnation;
+        let up = self.members[member].up.as_mut().expect("the member is running");
         if !up.disk_busy && !up.actions.appends.is_empty() {
             up.disk_busy = true;
             let disk_us =
@@ -562,7 +566,8 @@ impl World {
             return self.submit(client, operation, None);
         }
 
-        let (key, choice) = (self.rng.random_range(0..=KEYS), self.rng.random_range(0..100));
+        let key = self.rng.random_range(0..=KEYS);
+        let choice = self.rng.random_range(0..100);
         let operation = match choice {
             0..45 => Operation::Append { key },
             45..65 => Operation::Pair { key, other: (key + 1 + choice % KEYS) % (KEYS + 1) },
@@ -622,9 +627,10 @@ impl World {
         let sink = self.members[member].up.as_ref().expect("the member is running").inbox.clone();
         let batch = workload::batch(self.members[member].registry(), operation, number, target, sink);
         let now_us = self.now_us;
-        match self.chaos && chance(&mut self.rng, 150) {
-            true => self.members[member].call_slowly(batch, now_us),
-            false => self.members[member].call(&batch, now_us),
+        if self.chaos && chance(&mut self.rng, 150) {
+            self.members[member].call_slowly(batch, now_us)
+        } else {
+            self.members[member].call(&batch, now_us)
         }
         self.pump(member);
     }
@@ -667,7 +673,9 @@ impl World {
 
     fn heal(&mut self) {
         self.chaos = false;
-        self.connected.iter_mut().for_each(|row| row.fill(true));
+        for row in self.connected.iter_mut() {
+            row.fill(true);
+        }
         for member in 0..self.members.len() {
             self.members[member].clock = Clock::skewed(0);
             self.schedule(0, Event::Restart(member));
@@ -692,7 +700,9 @@ impl World {
                 || has_recent_rows(&world.members[0])
         });
         let states: Vec<Vec<u64>> = self.members.iter().map(digests).collect();
-        (0..self.members.len()).for_each(|member| self.count_repeated(member));
+        for member in 0..self.members.len() {
+            self.count_repeated(member);
+        }
         assert!(states.iter().all(|s| *s == states[0]), "the members diverged: {states:?}");
         let partitions = || self.members.iter().map(|member| stores(member).collect::<Vec<_>>());
         partitions().flatten().for_each(workload::check_schema);
@@ -734,13 +744,13 @@ fn digests(member: &Member) -> Vec<u64> {
 
 fn final_state(member: &Member) -> FinalState {
     let catalog = member.registry().catalog();
-    let (journal_table, everywhere_table) = (
-        catalog.find("journal").expect("the table exists"),
-        catalog.find("everywhere").expect("the table exists"),
-    );
+    let journal_table = catalog.find("journal").expect("the table exists");
+    let everywhere_table = catalog.find("everywhere").expect("the table exists");
     let integer = |value: &Value| if let Value::BigInt(v) = value { *v } else { panic!("{value:?}") };
     let recent_table = catalog.find("recent").expect("the table exists");
-    let (journal, everywhere, partitions) = (Vec::new(), BTreeMap::new(), PARTITIONS.into());
+    let journal = Vec::new();
+    let everywhere = BTreeMap::new();
+    let partitions = PARTITIONS.into();
     let mut last = FinalState { journal, everywhere, partitions, expired: 0 };
     for partition in member.up.as_ref().expect("all members are running").engine.partitions() {
         let store = partition.store();

@@ -44,7 +44,8 @@ fn run(server: &Server, arguments: &[&str]) -> String {
 
 #[test]
 fn rules_read_booleans_and_ignore_uuid_spelling() {
-    let (server, directory) = (Server::start(), tempfile::tempdir().unwrap());
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
     let pack = directory.path().join("rides");
     fs::create_dir(&pack).unwrap();
     fs::write(pack.join("schema.sql"), SCHEMA).unwrap();
@@ -77,7 +78,8 @@ fn rules_read_booleans_and_ignore_uuid_spelling() {
 
 #[test]
 fn files_round_trip_across_restart() {
-    let (mut server, directory) = (Server::start(), tempfile::tempdir().unwrap());
+    let mut server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
     let [csv, parquet] = ["in.csv", "out.parquet"].map(|name| directory.path().join(name));
     let [csv, parquet] = [&csv, &parquet].map(|path| path.to_str().unwrap());
     run(&server, &["sql", SCHEMA]);
@@ -120,7 +122,7 @@ fn create_samples(server: &Server) {
     let columns = SAMPLES.iter().enumerate().map(|(position, (name, _))| format!("c{position} {name}"));
     run(server, &["sql", &format!("CREATE TABLE samples ({})", Vec::from_iter(columns).join(", "))]);
 
-    let values = Vec::from_iter(SAMPLES.iter().map(|(_, text)| format!("'{text}'")));
+    let values: Vec<_> = SAMPLES.iter().map(|(_, text)| format!("'{text}'")).collect();
     run(server, &["sql", &format!("INSERT INTO samples VALUES ({})", values.join(", "))]);
 }
 

@@ -12,7 +12,7 @@ fn sql(server: &Server, text: &str) -> Json {
 
 /// Calls a procedure on the VoltDB port and returns its error, which is empty on success.
 fn call(server: &Server, procedure: &str, values: &[&str]) -> String {
-    let values = Vec::from_iter(values.iter().map(|value| Value::from(*value)));
+    let values: Vec<_> = values.iter().map(|value| Value::from(*value)).collect();
     let response = server.connect().call(procedure, &values).unwrap();
     if response.is_success() { String::new() } else { response.status_text }
 }

@@ -93,7 +93,8 @@ fn schema_changes_under_load_survive_crash() {
         "CREATE TABLE taps (id BIGINT NOT NULL, PRIMARY KEY (id)); PARTITION TABLE taps ON COLUMN id;",
     );
     for round in 0..6 {
-        let (address, stop) = (server.volt, AtomicBool::new(false));
+        let address = server.volt;
+        let stop = AtomicBool::new(false);
         let written = std::thread::scope(|scope| {
             let load = scope.spawn(|| {
                 let mut connection =

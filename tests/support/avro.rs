@@ -32,7 +32,9 @@ pub(crate) fn start(sections: String) -> Server {
         Server::with(&Settings { sections: TOPICS, dynamic_sections: sections, ..Settings::default() });
     line::load(&server);
     let mut connection = server.connect();
-    (1..=3).for_each(|card| line::new_card(&mut connection, card, 0));
+    for card in 1..=3 {
+        line::new_card(&mut connection, card, 0);
+    }
     server
 }
 
@@ -43,9 +45,9 @@ pub(crate) fn read(server: &Server, topic: &str, count: usize) -> Vec<OwnedMessa
     config.set("group.id", "avro").set("enable.auto.commit", "false");
     let consumer: BaseConsumer = config.create().expect("a client");
     let mut all = rdkafka::TopicPartitionList::new();
-    (0..4).for_each(|part| {
+    for part in 0..4 {
         all.add_partition_offset(topic, part, rdkafka::Offset::Beginning).expect("a partition");
-    });
+    }
     consumer.assign(&all).expect("cannot assign the partitions");
     let mut messages = Vec::new();
     let all = wait::until(|| {

@@ -43,8 +43,8 @@ impl Cluster {
     /// not use the host that the nodes advertise.
     pub(crate) fn start_with_proxies(settings: &Settings) -> (Cluster, Arc<Cables>) {
         let ports = [(); 3].map(|()| free_address());
-        let (mut cluster, cables) =
-            (Cluster::prepare_at(&ports, cables::HOST, settings), Cables::start(&ports));
+        let mut cluster = Cluster::prepare_at(&ports, cables::HOST, settings);
+        let cables = Cables::start(&ports);
         cluster.bootstrap();
         (cluster, cables)
     }

@@ -16,7 +16,7 @@ pub(crate) struct Reply {
 
 impl Reply {
     pub(crate) fn json(&self) -> Value {
-        serde_json::from_str(&self.body).unwrap_or_else(|e| panic!("{e} in {:?}", self.body))
+        serde_json::from_str(&self.body).unwrap_or_else(|error| panic!("{error} in {:?}", self.body))
     }
 }
 
@@ -89,7 +89,8 @@ impl PersistentConnection {
 
     /// Posts JSON without waiting for the response.
     pub(crate) fn send(&mut self, path: &str, body: &str) -> io::Result<()> {
-        let (server, length) = (self.server, body.len());
+        let server = self.server;
+        let length = body.len();
         let head = format!("POST {path} HTTP/1.1\r\nHost: {server}\r\nContent-Type: application/json\r\n");
         let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
         self.stream.get_mut().write_all(request.as_bytes())

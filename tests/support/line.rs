@@ -29,7 +29,8 @@ pub(crate) fn new_card(connection: &mut Connection, card: i32, balance_cents: i3
 /// Calls a procedure, asserts success and returns the first value of the first row. Retries calls that were
 /// not applied, because a cluster on a busy machine can change its leader at any time.
 pub(crate) fn succeed(connection: &mut Connection, procedure: &str, arguments: &[Value]) -> Option<Value> {
-    let mut call = || connection.call(procedure, arguments).unwrap_or_else(|e| panic!("{procedure}: {e}"));
+    let mut call =
+        || connection.call(procedure, arguments).unwrap_or_else(|error| panic!("{procedure}: {error}"));
     let response =
         wait::until(|| Some(call()).filter(|response| !response.status_text.starts_with("not applied")));
     let response = response.unwrap_or_else(call);

@@ -22,7 +22,8 @@ fn strings(bytes: &[u8]) -> Vec<String> {
 fn line(kind: u8, body: &[u8]) -> String {
     let text = match kind {
         b'D' => {
-            let (mut rest, mut cells) = (&body[2..], Vec::new());
+            let mut rest = &body[2..];
+            let mut cells = Vec::new();
             while let Some((length, tail)) = rest.split_first_chunk() {
                 let length = usize::try_from(i32::from_be_bytes(*length));
                 let (cell, tail) = tail.split_at(length.unwrap_or(0));
@@ -79,10 +80,12 @@ impl PostgresClient {
         self.send("p", format!("SCRAM-SHA-256\0\0\0\0\x0dn,,{first}"));
         let challenge = String::from_utf8(self.receive().unwrap().1.split_off(4)).unwrap();
         let parts: Vec<&str> = challenge.split(',').map(|part| &part[2..]).collect();
-        let (salt, rounds, mut salted) =
-            (STANDARD.decode(parts[1]).unwrap(), parts[2].parse().unwrap(), [0; 32]);
+        let salt = STANDARD.decode(parts[1]).unwrap();
+        let rounds = parts[2].parse().unwrap();
+        let mut salted = [0; 32];
         pbkdf2::derive(pbkdf2::PBKDF2_HMAC_SHA256, rounds, &salt, password.as_bytes(), &mut salted);
-        let (key, last) = (sign(&salted, "Client Key"), format!("c=biws,r={}", parts[0]));
+        let key = sign(&salted, "Client Key");
+        let last = format!("c=biws,r={}", parts[0]);
         let stored = digest::digest(&digest::SHA256, key.as_ref());
         let signature = sign(stored.as_ref(), &format!("{first},{challenge},{last}"));
         let proof: Vec<u8> = key.as_ref().iter().zip(signature.as_ref()).map(|(a, b)| a ^ b).collect();
@@ -164,7 +167,8 @@ impl PostgresClient {
 
     /// Returns a function that sends a cancel request on a new connection and waits until it is processed.
     pub(crate) fn canceler(&self, key: &[u8]) -> impl Fn() + Send + use<> {
-        let (address, request) = (self.address, [&80_877_102_u32.to_be_bytes(), key].concat());
+        let address = self.address;
+        let request = [&80_877_102_u32.to_be_bytes(), key].concat();
         move || {
             let mut other = PostgresClient::open(address);
             other.send("", &request);

@@ -4,10 +4,11 @@ use std::process::{Command, Stdio};
 
 /// Runs a program and returns its standard output. Panics with its full output if it fails.
 pub(crate) fn run(command: &mut Command) -> String {
-    let output = command.stdin(Stdio::null()).output().unwrap_or_else(|e| panic!("{command:?}: {e}"));
+    let output = command.stdin(Stdio::null()).output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    let (status, reason) = (output.status, errors.trim_end().lines().last().unwrap_or_default());
+    let status = output.status;
+    let reason = errors.trim_end().lines().last().unwrap_or_default();
     assert!(status.success(), "{status}: {reason}\n{command:?}\n{printed}\n{errors}");
     printed
 }

@@ -99,7 +99,8 @@ impl Exchange {
         let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&SocketAddr::from((Ipv4Addr::new(127, 0, 0, host), 0)).into()).unwrap();
         socket.connect(&server.http.into()).unwrap();
-        let (mut stream, mut text) = (TcpStream::from(socket), String::new());
+        let mut stream = TcpStream::from(socket);
+        let mut text = String::new();
         let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
         let length = body.len();
         let request = format!(

@@ -121,7 +121,8 @@ postgres = \"{postgres}\"
             settings.partitions, settings.packs, settings.keys
         );
         fs::write(directory.path().join("tollgate.toml"), config).expect("cannot write the configuration");
-        let (program, partitions) = (settings.program.clone(), settings.partitions);
+        let program = settings.program.clone();
+        let partitions = settings.partitions;
         let shell = settings.shell;
         let config = directory.path().join("tollgate.toml").display().to_string();
         let arguments = vec!["serve".to_string(), "--config".to_string(), config];
@@ -186,7 +187,7 @@ postgres = \"{postgres}\"
 
     /// Opens an authenticated connection to the Volt port.
     pub(crate) fn connect(&self) -> Connection {
-        Connection::open_as(&self.volt.into(), &self.credentials).unwrap_or_else(|e| panic!("{e}"))
+        Connection::open_as(&self.volt.into(), &self.credentials).unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Runs SQL on a new connection to the Volt port. See [`ad_hoc::value`].

@@ -28,8 +28,8 @@ pub(crate) fn post(server: &Server, path: &str, traceparent: &str) -> u16 {
 }
 
 pub(crate) fn spans(server: &Server, outcome: &str) -> u64 {
-    let (text, name) =
-        (http::get(server.http, "/metrics").unwrap().body, format!("{{outcome=\"{outcome}\"}} "));
+    let text = http::get(server.http, "/metrics").unwrap().body;
+    let name = format!("{{outcome=\"{outcome}\"}} ");
     let count = text.lines().find_map(|line| line.strip_prefix("tollgate_spans_total")?.strip_prefix(&name));
     count.unwrap().parse().unwrap()
 }

@@ -53,7 +53,8 @@ impl RawConnection {
     fn frame(&mut self) -> Vec<u8> {
         loop {
             if let Ok(Frame::Whole { body, rest }) = frame::split(&self.buffer) {
-                let (body, rest) = (body.to_vec(), rest.to_vec());
+                let body = body.to_vec();
+                let rest = rest.to_vec();
                 self.buffer = rest;
                 return body;
             }

@@ -112,7 +112,8 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
     deploy(&server, "desk", &rename(SCHEMA), &rename(POLICY));
     for number in 10..22 {
         order(&server, &format!("o{number}"), number % 5, "p", number * 60);
-        let (id, at) = (format!("r{number}"), format!("2026-03-02 {:02}:00:00", number - 5));
+        let id = format!("r{number}");
+        let at = format!("2026-03-02 {:02}:00:00", number - 5);
         post_as_admin(
             &server,
             "refunds",
@@ -128,7 +129,8 @@ fn the_timeline_pages_through_equal_timestamps_in_two_packs() {
     ] {
         let all = get(&server, &format!("entities/events?{filter}"))["events"].take();
         assert!(pluck(&all, "at").iter().rev().map(Json::as_str).is_sorted(), "{all}");
-        let (mut paged, mut cursor) = (Vec::new(), Some(String::new()));
+        let mut paged = Vec::new();
+        let mut cursor = Some(String::new());
         while let Some(query) = cursor {
             let page = get(&server, &format!("entities/events?{filter}&limit=2{query}"));
             paged.extend(pluck(&page["events"], "event_id"));
@@ -144,7 +146,9 @@ fn links_are_followed_through_devices_but_not_through_hubs() {
     for (buyer, phone) in [(1, "a"), (2, "a"), (2, "b"), (3, "b"), (3, "c"), (4, "c"), (1, "")] {
         order(&server, &format!("{buyer}{phone}"), buyer, phone, 1);
     }
-    (100..200).for_each(|buyer| drop(order(&server, &buyer.to_string(), buyer, "", 1)));
+    for buyer in 100..200 {
+        drop(order(&server, &buyer.to_string(), buyer, "", 1));
+    }
     post_as_admin(&server, "entities/block", one("account", "2"));
     let graph = get(&server, "entities/links?type=account&key=1");
     let nodes = ["key", "hub", "status"].map(|name| pluck(&graph["nodes"], name));
@@ -243,7 +247,8 @@ fn blocking_overrides_an_allow_entry_and_survives_failover() {
 fn uuids_tokens_and_addresses_are_blocked_by_points() {
     const UUID: &str = "A0EEBC99-9C0B-4EF8-BB6D-6BB9BD380A11";
     const PAN: &str = "4111111111111111";
-    let (keys, shell) = ("token_key_file = 'key'", "echo a-key-that-is-long-enough-for-tokens >key");
+    let keys = "token_key_file = 'key'";
+    let shell = "echo a-key-that-is-long-enough-for-tokens >key";
     let server = Server::with(&Settings { keys, shell, ..Settings::default() });
     let schema = "CREATE TABLE visits (who UUID NOT NULL, at TIMESTAMP NOT NULL, pan VARCHAR(40),
         ip VARCHAR(40)); PARTITION TABLE visits ON COLUMN who; CREATE INDEX of_who ON visits (who, at);";

@@ -79,7 +79,9 @@ type Totals = BTreeMap<[String; 3], (i64, i64)>;
 
 /// Adds up all parts of a range. Also returns the number of requests.
 fn count(server: &Server, from_us: i64, to_us: i64, interval_s: i64) -> (Totals, usize) {
-    let (mut totals, mut to, mut requests) = (Totals::new(), iso(to_us), 0);
+    let mut totals = Totals::new();
+    let mut to = iso(to_us);
+    let mut requests = 0;
     loop {
         let path = format!("{ACTIVITY}&from={}&to={to}&interval_s={interval_s}", iso(from_us));
         let (status, part) = get(server, "admin", &path);
@@ -89,7 +91,8 @@ fn count(server: &Server, from_us: i64, to_us: i64, interval_s: i64) -> (Totals,
             let total = totals.entry(key).or_default();
             *total = (total.0 + row["count"].as_i64().unwrap(), total.1 + row["amount"].as_i64().unwrap());
         }
-        (to, requests) = (part["from"].as_str().unwrap().to_string(), requests + 1);
+        to = part["from"].as_str().unwrap().to_string();
+        requests = requests + 1;
         if part["partial"] == false {
             return (totals, requests);
         }
@@ -100,14 +103,16 @@ fn count(server: &Server, from_us: i64, to_us: i64, interval_s: i64) -> (Totals,
 fn taps_are_counted_exactly_across_steps_and_partial_responses() {
     let server = Server::with(&secured());
     // Many sources make the steps short.
-    let stations = Vec::from_iter((0..40).map(|id| format!("({id}, 'S{id}', 250, 1)")));
+    let stations: Vec<_> = (0..40).map(|id| format!("({id}, 'S{id}', 250, 1)")).collect();
     sql(&server, &format!("INSERT INTO stations VALUES {}", stations.join(", ")));
     let range = MORNING_MS * 1000 + 1_400_000..MORNING_MS * 1000 + 1_900_500_000;
-    let (mut rows, mut expected) = (Vec::new(), [(1, Totals::new()), (600, Totals::new())]);
+    let mut rows = Vec::new();
+    let mut expected = [(1, Totals::new()), (600, Totals::new())];
     for n in 0..20_000_i64 {
-        let (at_us, station) = (MORNING_MS * 1000 + n / 7 * 700_000, n * n % 13);
-        let (code, outcome) =
-            (if n % 17 == 0 { -1 } else { 1 }, ["block", "reject", "accept"][n as usize % 3]);
+        let at_us = MORNING_MS * 1000 + n / 7 * 700_000;
+        let station = n * n % 13;
+        let code = if n % 17 == 0 { -1 } else { 1 };
+        let outcome = ["block", "reject", "accept"][n as usize % 3];
         rows.push(format!("({}, '{}', {station}, {code}, {n}, {})", n / 5 % 101, iso(at_us), n % 3 - 1));
         for (seconds, totals) in expected.iter_mut().filter(|_| code == 1 && range.contains(&at_us)) {
             let key =
@@ -116,8 +121,9 @@ fn taps_are_counted_exactly_across_steps_and_partial_responses() {
             *total = (total.0 + 1, total.1 + n);
         }
     }
-    rows.chunks(500)
-        .for_each(|rows| sql(&server, &format!("INSERT INTO card_events VALUES {}", rows.join(", "))));
+    for rows in rows.chunks(500) {
+        sql(&server, &format!("INSERT INTO card_events VALUES {}", rows.join(", ")));
+    }
     for (seconds, expected) in expected {
         let (totals, requests) = count(&server, range.start, range.end, seconds);
         assert!(totals == expected, "the totals per {seconds} s differ");

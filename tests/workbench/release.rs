@@ -8,11 +8,12 @@ const PACK: &str = "/api/v1/packs/store";
 /// Returns shuffled events. Event `n` has the amount `n`, and every tenth is fraud.
 fn sample(count: u32) -> Json {
     let row = |n: u32| {
-        let (currency, label) = (["EUR", "USD"][n as usize % 2], u8::from(n.is_multiple_of(10)));
+        let currency = ["EUR", "USD"][n as usize % 2];
+        let label = u8::from(n.is_multiple_of(10));
         let text = format!("e{n} {} =u,\"{n} {n} {currency} {label}", 1_500_000_000 + n * 60);
-        Vec::from_iter(text.split(' ').map(String::from))
+        text.split(' ').map(String::from).collect::<Vec<_>>()
     };
-    let rows = Vec::from_iter((0..count).map(|n| row(n * 7 % count)));
+    let rows: Vec<_> = (0..count).map(|n| row(n * 7 % count)).collect();
     json!({ "columns": ["id", "at", "customer", "amount", "currency", "is_fraud"], "rows": rows })
 }
 
@@ -46,7 +47,8 @@ fn backtest(server: &Server, files: &Json, baseline: &str) -> (Json, String) {
 }
 
 fn amounts(server: &Server, path: &str, query: &str) -> Vec<u64> {
-    let (mut found, mut cursor) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = administer(server, "GET", &format!("{path}?{query}{cursor}"), &json!({}));
         found.extend(page["changes"].as_array().unwrap().iter().map(|it| it["amount"].as_u64().unwrap()));
@@ -104,7 +106,8 @@ fn works_through_a_follower_and_after_a_failover() {
     let mut cluster = Cluster::start(&Settings::default());
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
-    let (files, flagged) = (set_up(node, 20), Vec::from_iter((10..20).rev()));
+    let files = set_up(node, 20);
+    let flagged: Vec<_> = (10..20).rev().collect();
     let tests = post(node, "/test", &json!({ "files": files }));
     let failed = tests["cases"].as_array().unwrap().iter().filter(|case| case["failure"].is_string());
     let failed = Vec::from_iter(failed.map(|case| case["name"].as_str().unwrap().split(' ').next().unwrap()));
@@ -125,7 +128,8 @@ fn works_through_a_follower_and_after_a_failover() {
 
 #[test]
 fn a_generation_problem_names_the_field_and_keeps_the_preview() {
-    let (server, mut body) = (Server::start(), sample(20));
+    let server = Server::start();
+    let mut body = sample(20);
     let taken = administer(&server, "POST", "/api/v1/packs/card/generate", &body);
     assert_eq!(taken["problem"], "table card_events already exists; choose another pack name");
     for (options, problem) in [

@@ -119,9 +119,10 @@ fn drafts_are_bounded_and_audited() {
 
 #[test]
 fn version_numbers_are_stable_and_accepted_as_rulesets() {
-    let (server, home) = (&Server::with(&Settings::default()), tempfile::tempdir().unwrap());
+    let server = &Server::with(&Settings::default());
+    let home = tempfile::tempdir().unwrap();
     let cli = |line: &str| {
-        let mut command = server.command(&Vec::from_iter(line.split(' ')));
+        let mut command = server.command(&line.split(' ').collect::<Vec<_>>());
         programs::run(command.args(["--url", &server.http.to_string()]).current_dir(home.path()))
     };
     assert_eq!([100, 200].map(|limit| deploy(server, files(limit, 1))), [1, 2]);

@@ -64,7 +64,8 @@ fn fill(server: &Server) {
 
 /// Follows the cursors of a search, and returns one field of each match.
 fn search(server: &Server, query: &str, field: &str) -> Vec<String> {
-    let (mut found, mut cursor) = (Vec::new(), String::new());
+    let mut found = Vec::new();
+    let mut cursor = String::new();
     loop {
         let page = get(server, &format!("?{query}{cursor}"));
         found.extend(
@@ -189,10 +190,12 @@ fn taps_with_equal_times_are_paged_and_exported() {
     let server = Server::with(&Settings::default());
     line::load(&server);
     let time_us = |number: i64| (MORNING_MS + number / 100) * 1000;
-    let rows = Vec::from_iter((0..900).map(|number| {
-        let time = tollgate_schema::timestamp::Display(time_us(number));
-        format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
-    }));
+    let rows: Vec<_> = (0..900)
+        .map(|number| {
+            let time = tollgate_schema::timestamp::Display(time_us(number));
+            format!("({}, '{time}', {}, 1, 250, 1)", number % 40, 1 + number % 3)
+        })
+        .collect();
     post_as_admin(
         &server,
         "sql",

@@ -132,8 +132,12 @@ fn views_are_read_only_authorized_and_masked_on_every_port() {
         assert_eq!(ad_hoc::rows(&mut volt, &sql)[0].len(), view.columns.len());
         let rows = postgres.query(&sql);
         assert!(listed.contains(view.name) && rows.contains("shop") && !rows.contains('@'), "{rows}");
-        view.columns.iter().for_each(|(name, _)| assert!(reference.contains(&format!("`{name}`")), "{name}"));
+        for (name, _) in view.columns.iter() {
+            assert!(reference.contains(&format!("`{name}`")), "{name}");
+        }
     }
-    documents::blocks(page, "sql").iter().for_each(|sql| drop(ad_hoc::rows(&mut volt, sql)));
+    for sql in documents::blocks(page, "sql").iter() {
+        drop(ad_hoc::rows(&mut volt, sql));
+    }
     wait::until(|| audit_log(&server).concat().find("TOLLGATE_CASES")).expect("the read is audited");
 }

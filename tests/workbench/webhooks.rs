@@ -75,14 +75,15 @@ impl Endpoint {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let endpoint =
             Endpoint { base: format!("http://{}", listener.local_addr().unwrap()), requests: Arc::default() };
-        let (requests, mut unanswered) = (endpoint.requests.clone(), Vec::new());
+        let requests = endpoint.requests.clone();
+        let mut unanswered = Vec::new();
         let mut serve = move |mut socket: BufReader<std::net::TcpStream>| {
-            let head =
-                Vec::from_iter((&mut socket).lines().map_while(Result::ok).take_while(|it| !it.is_empty()));
+            let head: Vec<_> =
+                (&mut socket).lines().map_while(Result::ok).take_while(|it| !it.is_empty()).collect();
             let field =
                 |prefix| head.iter().find_map(|line| line.strip_prefix::<&str>(prefix)?.split(' ').next());
-            let (status, mut body) =
-                (field("POST /")?.parse().ok()?, vec![0; field("content-length: ")?.parse().ok()?]);
+            let status = field("POST /")?.parse().ok()?;
+            let mut body = vec![0; field("content-length: ")?.parse().ok()?];
             socket.read_exact(&mut body).ok()?;
             requests.lock().push((
                 status,
@@ -125,8 +126,8 @@ impl Endpoint {
 #[test]
 fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
     let export = lake::export("lake", "lake", "").replace("events", "tollgate_verdicts");
-    let (server, endpoint) =
-        (Server::with(&Settings { dynamic_sections: export, ..Settings::default() }), Endpoint::start());
+    let server = Server::with(&Settings { dynamic_sections: export, ..Settings::default() });
+    let endpoint = Endpoint::start();
     deploy(&server, SCHEMA);
     review(&server, "earlier", "genuine");
     let cli = |arguments: &[&str], succeeds| {
@@ -154,7 +155,8 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
     wait_for(&server, "307", json!({ "status": "failing", "retrying": 2 }));
     wait_for(&server, "410", json!({ "status": "disabled", "dropped": 0 }));
 
-    let (verdicts, received) = (stream::rows(&server, "tollgate_verdicts"), endpoint.received(200));
+    let verdicts = stream::rows(&server, "tollgate_verdicts");
+    let received = endpoint.received(200);
     let row = verdicts.iter().find(|row| row["EVENT_ID"] == "held").unwrap();
     let verdict = &received[row["MESSAGE_ID"].as_str().unwrap()];
     let expected = json!({
@@ -182,7 +184,8 @@ fn verdicts_and_findings_reach_streams_topics_exports_and_webhooks() {
 
 #[test]
 fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() {
-    let (server, endpoint) = (Server::with(&Settings { partitions: 1, ..secured() }), Endpoint::start());
+    let server = Server::with(&Settings { partitions: 1, ..secured() });
+    let endpoint = Endpoint::start();
     deploy(&server, SCHEMA);
     for role in ["analyst", "application", "monitor"] {
         add_user(&server, role, &[role]);
@@ -231,7 +234,8 @@ fn only_administrators_manage_webhooks_and_personal_data_is_masked_and_erased() 
 #[test]
 fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     let settings = Settings { sections: "[limits]\nstream_rows = 1\n", ..Settings::default() };
-    let (mut cluster, endpoint) = (Cluster::start(&settings), Endpoint::start());
+    let mut cluster = Cluster::start(&settings);
+    let endpoint = Endpoint::start();
     let follower = (cluster.leader() + 1) % 3;
     let node = &cluster.nodes[follower];
     deploy(node, SCHEMA);
@@ -239,7 +243,9 @@ fn undelivered_messages_survive_failover_trimming_and_repartitioning() {
     review(node, "rejected", "fraud");
     wait_for(node, "app", json!({ "retrying": 1 }));
     post_as_admin(node, "webhooks/app", json!({ "url": endpoint.url(0) }));
-    (0..12).for_each(|id| review(node, &id.to_string(), "genuine"));
+    for id in 0..12 {
+        review(node, &id.to_string(), "genuine");
+    }
     wait::until(|| endpoint.received(0).pop_first()).expect("a request in flight");
     post_as_admin(node, "webhooks/app", json!({ "enabled": false }));
     cluster.fail_over();

@@ -47,9 +47,11 @@ pub(crate) fn run(args: &CheckoutArgs, samples: &mut Samples) -> Result<()> {
     let mut workload = Workload::new(args.seed);
     let verified = workload.take(&workload::VERIFIED, args.verify);
     let timed = workload.take(&workload::TIMED, args.checkouts);
-    let (mut tollgate, mut peers) = (None, Vec::new());
+    let mut tollgate = None;
+    let mut peers = Vec::new();
     for &kind in &args.contenders {
-        let (name, system) = (kind.name(), System::start(kind, &args.tollgate.options())?);
+        let name = kind.name();
+        let system = System::start(kind, &args.tollgate.options())?;
         eprintln!("{name}: {}; verifying {} responses", system.version(), verified.len());
         verify(&system, &verified).with_context(|| format!("verifying {name}"))?;
         let connections = args.connections.unwrap_or(system.connections());
@@ -94,7 +96,8 @@ fn measure(
     let (result, different) = send(system, &mut connections, checkouts)?;
     let responded = cpu_seconds();
     system.checkpoint()?;
-    let (end, decisions) = (cpu_seconds(), checkouts.len() as f64);
+    let end = cpu_seconds();
+    let decisions = checkouts.len() as f64;
     if let Some(error) = &result.tally.first_failure {
         bail!("{} requests failed, the first with: {error}", result.tally.counts.failed);
     }
@@ -129,9 +132,10 @@ fn send(
     checkouts: &[Checkout],
 ) -> Result<(CallersResult, Vec<(usize, String)>)> {
     // Encode in advance, because the generator shares CPUs with the server.
-    let mut requests = Vec::from_iter(checkouts.iter().rev().map(|checkout| system.encode(checkout)));
+    let mut requests: Vec<_> = checkouts.iter().rev().map(|checkout| system.encode(checkout)).collect();
     let calls = Calls { per_second: None, seconds: u32::MAX.into(), max_calls: checkouts.len() as u64 };
-    let (mut next, mut different) = (|| requests.pop().expect("there is a request per call"), Vec::new());
+    let mut next = || requests.pop().expect("there is a request per call");
+    let mut different = Vec::new();
     let result = callers::run(&calls, &mut next, connections, &mut |index, reply| {
         if reply.message.trim_ascii() != checkouts[index as usize].expected.as_bytes() {
             different.push((index as usize, String::from_utf8_lossy(reply.message).into_owned()));

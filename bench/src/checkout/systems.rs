@@ -93,7 +93,9 @@ impl System {
                 post("/checkout", &body.to_string())
             }
             System::Redis(_) => {
-                let (cents, at_ms, mut request) = (cents.to_string(), at_ms.to_string(), Vec::new());
+                let cents = cents.to_string();
+                let at_ms = at_ms.to_string();
+                let mut request = Vec::new();
                 let arguments = ["FCALL", "Checkout", "4", id, card, device, merchant, id, &cents, &at_ms];
                 encode_command(&arguments.map(str::as_bytes), &mut request);
                 request

@@ -58,9 +58,10 @@ impl Workload {
     pub(super) fn take(&mut self, traffic: &Traffic, count: u32) -> Vec<Checkout> {
         let mut requests: Vec<Checkout> = Vec::new();
         for index in 0..count {
-            requests.push(match index > 0 && self.random.one_in(50) {
-                true => requests[self.random.below(index) as usize].clone(),
-                false => self.checkout(traffic),
+            requests.push(if index > 0 && self.random.one_in(50) {
+                requests[self.random.below(index) as usize].clone()
+            } else {
+                self.checkout(traffic)
             });
         }
         requests
@@ -78,13 +79,15 @@ impl Workload {
     fn checkout(&mut self, traffic: &Traffic) -> Checkout {
         self.now_ms += traffic.interval_ms;
         let number = (self.uniform().powi(2) * f64::from(traffic.cards)) as u32;
-        let device = match self.random.one_in(10) {
-            true => format!("shared{:06}", self.zipf(traffic.shared_devices)),
-            false => format!("device{number:06}"),
+        let device = if self.random.one_in(10) {
+            format!("shared{:06}", self.zipf(traffic.shared_devices))
+        } else {
+            format!("device{number:06}")
         };
-        let (card, merchant) =
-            (format!("card{number:08}"), format!("shop{:06}", self.zipf(traffic.merchants)));
-        let (cents, at_ms) = (100 * (1 + self.random.below(200)), self.now_ms);
+        let card = format!("card{number:08}");
+        let merchant = format!("shop{:06}", self.zipf(traffic.merchants));
+        let cents = 100 * (1 + self.random.below(200));
+        let at_ms = self.now_ms;
         let expected = self.decide(&card, &device, &merchant, cents);
         for key in [&card, &device, &merchant] {
             self.histories.entry(key.clone()).or_default().push((at_ms, cents, number));

@@ -39,11 +39,13 @@ impl LocalCluster {
     /// Starts nodes that listen for peers on `ports` and connect to each other through `host`.
     fn start_at(options: &Options, ports: &[SocketAddr], host: &str) -> anyhow::Result<LocalCluster> {
         let directory = tempfile::tempdir()?;
-        let (source, library) = (directory.path().join("slow_disk.c"), directory.path().join("slow_disk.so"));
+        let source = directory.path().join("slow_disk.c");
+        let library = directory.path().join("slow_disk.so");
         std::fs::write(&source, include_str!("slow_disk.c"))?;
         process::run(Command::new("cc").args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source))?;
         let seeds: Vec<_> = ports.iter().map(|port| format!("{host}:{}", port.port())).collect();
-        let (mut nodes, mut sync_delays) = (Vec::new(), Vec::new());
+        let mut nodes = Vec::new();
+        let mut sync_delays = Vec::new();
         for (number, listen) in ports.iter().enumerate() {
             let delay = directory.path().join(format!("delay-{number}"));
             sync_delays.push(File::create(&delay)?);

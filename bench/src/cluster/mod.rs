@@ -70,7 +70,9 @@ fn cpu_seconds(nodes: &[Tollgate]) -> Vec<f64> {
 impl Run<'_> {
     fn record_latency(&mut self, table: &str, row: &str, OpenResult { tally, .. }: &OpenResult) {
         eprintln!("measured: {row}");
-        tally.first_failure.iter().for_each(|failure| eprintln!("first failure: {failure}"));
+        for failure in tally.first_failure.iter() {
+            eprintln!("first failure: {failure}");
+        }
         let [p50, p99, p999] = [0.5, 0.99, 0.999].map(|quantile| tally.latency_ms(quantile));
         self.samples.record_latency(table, row, [p50, p99, p999, tally.max_latency_ms()]);
         self.samples.record(table, row, &[("Errors", tally.counts.failed as f64)]);
@@ -130,11 +132,13 @@ impl Run<'_> {
         calls_per_s: f64,
         work: impl FnOnce() -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<OpenResult> {
-        let (mut seconds, mut disk_ms) = (0.0, 0.0);
+        let mut seconds = 0.0;
+        let mut disk_ms = 0.0;
         let result = self.send_during(connections, calls_per_s, || {
             let start_ns = clock::now_ns();
             let (outcome, slowest_ms) = machine::watch_disk(work)?;
-            (seconds, disk_ms) = ((clock::now_ns() - start_ns) as f64 / 1e9, slowest_ms);
+            seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
+            disk_ms = slowest_ms;
             outcome
         })?;
         self.record_latency("Operation", row, &result);
@@ -164,7 +168,8 @@ impl Run<'_> {
 
     fn measure_multi_partition(&mut self, cluster: &LocalCluster) -> anyhow::Result<()> {
         const TAPS_RATE: f64 = 100_000.0;
-        let (leader, seconds) = (&cluster.nodes[cluster.leader()?], self.plan.seconds);
+        let leader = &cluster.nodes[cluster.leader()?];
+        let seconds = self.plan.seconds;
         leader.sql(TRANSFER)?;
         let result =
             self.send_during(history::connections(leader)?, TAPS_RATE, || leader.transfer(1_000.0, seconds))?;

@@ -39,8 +39,8 @@ impl Run<'_> {
     /// Measures latency while all nodes are healthy.
     fn baseline(&mut self, cluster: &LocalCluster, rate: f64) -> anyhow::Result<()> {
         machine::settle()?;
-        let (connections, seconds) =
-            (history::connections(&cluster.nodes[cluster.leader()?])?, self.plan.seconds);
+        let connections = history::connections(&cluster.nodes[cluster.leader()?])?;
+        let seconds = self.plan.seconds;
         let wait = || {
             clock::pause(Duration::from_secs_f64(seconds));
             Ok(())

@@ -172,7 +172,8 @@ impl Contender for Postgres {
 /// Sends one request and reads until the server is ready again.
 fn exchange(socket: &mut TcpStream, request: &[u8]) -> anyhow::Result<()> {
     socket.write_all(request)?;
-    let (mut input, mut filled) = (vec![0u8; 64 * 1024], 0);
+    let mut input = vec![0u8; 64 * 1024];
+    let mut filled = 0;
     loop {
         if filled == input.len() {
             input.resize(input.len() * 2, 0);

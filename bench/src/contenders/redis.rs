@@ -94,7 +94,8 @@ impl Contender for Redis {
         let mut loader = Loader::new(self.connect()?);
         loader.command(&[b"FUNCTION", b"LOAD", FUNCTION.as_bytes()])?;
         for station in &STATIONS {
-            let (id, fare) = (station.id.to_string(), crate::transit::population::FARE_CENTS.to_string());
+            let id = station.id.to_string();
+            let fare = crate::transit::population::FARE_CENTS.to_string();
             let arguments = [id.as_bytes(), fare.as_bytes(), station.name.as_bytes()];
             loader.command(&[&[b"FCALL".as_slice(), b"PutStation", b"0"], &arguments[..]].concat())?;
         }
@@ -151,7 +152,8 @@ impl Loader {
     fn finish(&mut self) -> anyhow::Result<()> {
         self.socket.write_all(&self.out).context("loading Redis")?;
         self.out.clear();
-        let (mut input, mut filled) = (vec![0u8; 64 * 1024], 0);
+        let mut input = vec![0u8; 64 * 1024];
+        let mut filled = 0;
         while self.waiting > 0 {
             match self.socket.read(&mut input[filled..]).context("loading Redis")? {
                 0 => bail!("Redis closed the connection during loading"),

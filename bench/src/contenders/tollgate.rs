@@ -168,8 +168,8 @@ impl Tollgate {
 
     /// Calls the multi-partition procedure defined by `TRANSFER` at a fixed rate.
     pub(crate) fn transfer(&self, per_second: f64, seconds: f64) -> anyhow::Result<()> {
-        let (mut loader, schedule) =
-            (Loader::new(self.connect()?), Schedule::new(clock::now_ns(), per_second));
+        let mut loader = Loader::new(self.connect()?);
+        let schedule = Schedule::new(clock::now_ns(), per_second);
         for call in 0..(per_second * seconds) as u64 {
             clock::pause(Duration::from_nanos(schedule.intended_ns(call).saturating_sub(clock::now_ns())));
             let cards = [1, 2].map(|party| Parameter::Integer((call % 500 * 2 + party) as i32));
@@ -184,7 +184,9 @@ impl Tollgate {
     /// This does not use `Connection`, because allocating its large buffers causes page faults on new huge
     /// pages. Creating ten of them can stall a load generator that runs at the same time for 50 ms.
     pub(crate) fn post(&self, path: &str, body: &str) -> anyhow::Result<()> {
-        let (mut socket, mut response, mut chunk) = (TcpStream::connect(self.http)?, Vec::new(), [0; 4096]);
+        let mut socket = TcpStream::connect(self.http)?;
+        let mut response = Vec::new();
+        let mut chunk = [0; 4096];
         socket.set_read_timeout(Some(Duration::from_secs(60)))?;
         socket.write_all(&post(path, body))?;
         loop {
@@ -307,7 +309,8 @@ pub(crate) fn connect(address: SocketAddr) -> anyhow::Result<TcpStream> {
     socket.set_nodelay(true)?;
     socket.set_read_timeout(Some(START_LIMIT))?;
     socket.write_all(&login_request()).context("logging in")?;
-    let (mut input, mut filled) = ([0u8; 4096], 0);
+    let mut input = [0u8; 4096];
+    let mut filled = 0;
     loop {
         match socket.read(&mut input[filled..]).context("logging in")? {
             0 => bail!("Tollgate closed the connection during the login"),
@@ -335,7 +338,9 @@ fn station_row(station: &Station) -> [Parameter<'_>; 4] {
 }
 
 fn load_card(loader: &mut Loader, card: &Card) -> anyhow::Result<()> {
-    let (name, phone, email) = (card.name(), card.phone(), card.email());
+    let name = card.name();
+    let phone = card.phone();
+    let email = card.email();
     let parameters = [
         Parameter::Integer(card.id),
         Parameter::TinyInt(i8::from(card.enabled)),

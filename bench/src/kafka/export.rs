@@ -52,7 +52,8 @@ fn catch_up(node: &mut Tollgate) -> anyhow::Result<Measurement> {
     let first_ns = clock::now_ns();
     let done_ns = wait_for(node.http(), BACKLOG_ROWS)?;
     let rate = (BACKLOG_ROWS - first.acknowledged) as f64 * 1e9 / (done_ns - first_ns) as f64;
-    let (start_s, done_s) = ((first_ns - launched_ns) as f64 / 1e9, (done_ns - launched_ns) as f64 / 1e9);
+    let start_s = (first_ns - launched_ns) as f64 / 1e9;
+    let done_s = (done_ns - launched_ns) as f64 / 1e9;
     eprintln!(
         "kafka: tollgate: export: node ready after {start_s:.1} s with {} rows exported; backlog empty \
          after {done_s:.1} s",
@@ -63,7 +64,8 @@ fn catch_up(node: &mut Tollgate) -> anyhow::Result<Measurement> {
 
 /// Measures the lag, and the export rate from the first write until the last acknowledgment.
 fn steady(node: &Tollgate) -> anyhow::Result<Measurement> {
-    let (kafka, http) = (node.kafka(), node.http());
+    let kafka = node.kafka();
+    let http = node.http();
     let start_ns = clock::now_ns();
     let lag = thread::scope(|scope| -> anyhow::Result<Lag> {
         let producer = scope.spawn(move || recharges::paced(kafka, STEADY_ROWS, STEADY_PER_S));

@@ -15,8 +15,8 @@ const PROPERTIES: [(&str, &str); 2] = [("linger.ms", "5"), ("enable.idempotence"
 pub(super) fn run(kafka: SocketAddr, http: SocketAddr, records: u64) -> anyhow::Result<f64> {
     let before_cents = balances::sum_cents(http)?;
     let rate = Sender::connect(kafka, TOPIC, &PROPERTIES)?.saturate(records, value)?;
-    let (increase_cents, expected_cents) =
-        (balances::sum_cents(http)? - before_cents, (records * AMOUNT_CENTS) as i64);
+    let increase_cents = balances::sum_cents(http)? - before_cents;
+    let expected_cents = (records * AMOUNT_CENTS) as i64;
     ensure!(
         increase_cents == expected_cents,
         "{records} recharges increased the total balance by {increase_cents} cents, expected {expected_cents}"

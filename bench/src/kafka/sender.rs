@@ -123,8 +123,8 @@ impl Sender {
         let topic = &self.topic;
         self.producer.flush(FLUSH_LIMIT).with_context(|| format!("flushing records to {topic}"))?;
         let delivered = self.producer.client().context();
-        let (arrived, failed) =
-            (delivered.records.swap(0, Ordering::Relaxed), delivered.failed.swap(0, Ordering::Relaxed));
+        let arrived = delivered.records.swap(0, Ordering::Relaxed);
+        let failed = delivered.failed.swap(0, Ordering::Relaxed);
         let all_delivered = arrived == records && failed == 0;
         ensure!(all_delivered, "delivered {arrived} of {records} records to {topic}; {failed} failed");
         Ok(())

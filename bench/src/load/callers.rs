@@ -53,8 +53,12 @@ pub(crate) fn run<Call>(
     let mut scheduled_ns = vec![0; connections.len()];
     // Rotate through the connections, because servers close idle ones.
     let mut idle: VecDeque<usize> = (0..connections.len()).collect();
-    let (mut sent, mut completed, mut max_lag_ns, mut last_reply_ns) = (0u64, 0u64, 0u64, start_ns);
-    let (mut busy, mut interests) = (Vec::new(), Vec::new());
+    let mut sent = 0u64;
+    let mut completed = 0u64;
+    let mut max_lag_ns = 0u64;
+    let mut last_reply_ns = start_ns;
+    let mut busy = Vec::new();
+    let mut interests = Vec::new();
     loop {
         let mut now = now_ns();
         let intended_ns = |call| schedule.map_or(now, |schedule| schedule.intended_ns(call));

@@ -69,9 +69,11 @@ pub(crate) fn run(
     let mut send_times = SendTimes::default();
     let start_ns = now_ns();
     let deadline_ns = start_ns + (plan.seconds * 1e9) as u64;
-    let (mut sent, mut completed) = (0u64, 0u64);
+    let mut sent = 0u64;
+    let mut completed = 0u64;
     let mut last_reply_ns = start_ns;
-    let (mut interests, mut handles) = (Vec::new(), Vec::new());
+    let mut interests = Vec::new();
+    let mut handles = Vec::new();
     loop {
         let mut now = now_ns();
         let calls = sent..plan.max_calls.min(completed + plan.window as u64);
@@ -119,7 +121,8 @@ mod tests {
 
     #[test]
     fn latency_is_measured_from_batch_send_time() {
-        let (times, mut tally) = (SendTimes(vec![(0..3, 10), (3..4, 20), (4..6, 30)]), Tally::new());
+        let times = SendTimes(vec![(0..3, 10), (3..4, 20), (4..6, 30)]);
+        let mut tally = Tally::new();
         times.record(&[4, 0, 2, 3, 5, 1], 100, &mut tally).unwrap();
         assert_eq!([90, 80, 70].map(|ns| tally.latency_ns.count_at(ns)), [3, 1, 2]);
         assert!(times.record(&[6], 100, &mut tally).is_err());

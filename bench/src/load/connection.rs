@@ -86,7 +86,8 @@ impl<Call> Connection<Call> {
             }
             Err(error) => return Err(error).context("reading replies"),
         }
-        let (mut at, mut replies) = (0, 0);
+        let mut at = 0;
+        let mut replies = 0;
         while let Some((used, reply)) = self.codec.decode_reply(&self.input[at..self.filled])? {
             at += used;
             replies += 1;

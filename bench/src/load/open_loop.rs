@@ -75,9 +75,13 @@ pub(crate) fn run_until(
     let start_ns = now_ns();
     let schedule = Schedule::new(start_ns, plan.calls_per_s);
     let intended_ns = |call: u64| schedule.intended_ns(call);
-    let (mut sent, mut completed, mut max_in_flight, mut max_lag_ns) = (0u64, 0u64, 0u64, 0u64);
+    let mut sent = 0u64;
+    let mut completed = 0u64;
+    let mut max_in_flight = 0u64;
+    let mut max_lag_ns = 0u64;
     let mut last_reply_ns = start_ns;
-    let (mut last_decision_ns, mut longest_outage_ns) = (start_ns, 0);
+    let mut last_decision_ns = start_ns;
+    let mut longest_outage_ns = 0;
     let mut interests = Vec::new();
     while completed < calls {
         let mut now = now_ns();

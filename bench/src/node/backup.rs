@@ -51,10 +51,12 @@ pub(crate) fn run(
     let address = node.http();
     catch_up(address)?;
     let mut stream = TapStream::new(history.seed, history.population);
-    let (mut connections, mut taps) = (history::connections(&node)?, 0);
+    let mut connections = history::connections(&node)?;
+    let mut taps = 0;
     let plan = OpenLoop { calls_per_s: per_s, seconds: history.taps as f64 / per_s };
     eprintln!("sending {} taps in {:.0} s, with backups to {destination}", history.taps, plan.seconds);
-    let (is_done, start_ns) = (AtomicBool::new(false), clock::now_ns());
+    let is_done = AtomicBool::new(false);
+    let start_ns = clock::now_ns();
     let (load, max_lag_s) = std::thread::scope(|scope| {
         let watcher = scope.spawn(|| monitor_lag(address, &is_done));
         let snapshot = scope.spawn(|| {
@@ -83,7 +85,8 @@ pub(crate) fn run(
     wait_until_serving(&node, &mut stream)?;
     let recovery_s = seconds_since(start_ns);
     history::wait_for_taps(&node, taps + 1)?;
-    let (taps_per_s, p999_ms) = ((taps as f64 / load_s).round(), load.tally.latency_ms(0.999));
+    let taps_per_s = (taps as f64 / load_s).round();
+    let p999_ms = load.tally.latency_ms(0.999);
     Ok(Backup { taps, taps_per_s, p999_ms, max_lag_s, written_mib, restore_s, recovery_s })
 }
 
@@ -100,7 +103,8 @@ fn last_backup_ms(address: SocketAddr) -> anyhow::Result<i64> {
 }
 
 fn catch_up(address: SocketAddr) -> anyhow::Result<()> {
-    let (now_ms, mut last_backup) = (clock::wall_ms(), Ok(0));
+    let now_ms = clock::wall_ms();
+    let mut last_backup = Ok(0);
     clock::wait_until(CATCH_UP_TIMEOUT, || {
         clock::pause(POLL_INTERVAL);
         last_backup = last_backup_ms(address);

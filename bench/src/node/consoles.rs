@@ -33,7 +33,8 @@ pub(crate) struct Consoles {
 
 pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow::Result<Consoles> {
     let LoadedNode { node, mut stream, .. } = history.fill(history.start(options)?)?;
-    let (mut connections, address) = (history::connections(&node)?, node.http());
+    let mut connections = history::connections(&node)?;
+    let address = node.http();
     let plan = ClosedLoop {
         window: node.concurrency().window,
         seconds: seconds / ROUNDS as f64,
@@ -50,7 +51,8 @@ pub(crate) fn run(history: &History, seconds: f64, options: &Options) -> anyhow:
             anyhow::Ok(load?.per_second())
         })
     };
-    let (mut without_per_s, mut with_per_s) = (Vec::new(), Vec::new());
+    let mut without_per_s = Vec::new();
+    let mut with_per_s = Vec::new();
     for _ in 0..ROUNDS {
         without_per_s.push(phase(0)?);
         with_per_s.push(phase(CONSOLES)?);

@@ -34,7 +34,8 @@ pub(crate) fn run(history: &History, options: &Options) -> anyhow::Result<Memory
     let tables = history::wait_for_taps(&filled.node, history.taps)?;
     let size =
         |name: &str| tables.get(name).copied().with_context(|| format!("/metrics has no table {name}"));
-    let (cards, taps) = (size("cards")?, size("card_events")?);
+    let cards = size("cards")?;
+    let taps = size("card_events")?;
     Ok(Memory {
         cards: cards.rows,
         taps: taps.rows,

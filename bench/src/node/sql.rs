@@ -120,7 +120,8 @@ fn time_query(node: &Tollgate, query: &str, allow_stale: bool) -> anyhow::Result
 }
 
 fn phase(node: &Tollgate, stream: &mut TapStream, open: &OpenLoop, panels: usize) -> anyhow::Result<Phase> {
-    let (mut connections, start_ns) = (history::connections(node)?, clock::now_ns());
+    let mut connections = history::connections(node)?;
+    let start_ns = clock::now_ns();
     let panel = |query| {
         let refreshes = (0..).map(|number| REFRESH * number).take_while(|at| at.as_secs_f64() < open.seconds);
         let refresh = |at: Duration| {

@@ -81,7 +81,8 @@ impl TapStream {
     #[inline]
     pub(crate) fn next_tap(&mut self) -> Tap {
         self.time_us += self.step_us;
-        let (mut card_id, mut time_ms) = (1 + self.random.below(self.cards) as i32, self.time_us / 1000);
+        let mut card_id = 1 + self.random.below(self.cards) as i32;
+        let mut time_ms = self.time_us / 1000;
         let station_id = self.stations.pick(&mut self.random);
         let anomaly = self.random.below(256);
         if anomaly == 0 {
@@ -161,7 +162,8 @@ mod tests {
 
     #[test]
     fn stream_is_deterministic() {
-        let (mut one, mut other) = (TapStream::new(3, SMALL), TapStream::new(3, SMALL));
+        let mut one = TapStream::new(3, SMALL);
+        let mut other = TapStream::new(3, SMALL);
         for _ in 0..10_000 {
             assert_eq!(one.next_tap(), other.next_tap());
         }

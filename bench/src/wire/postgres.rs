@@ -79,7 +79,8 @@ fn first_message(bytes: &[u8]) -> Parsed<(u8, &[u8], usize)> {
 
 /// Parses messages through the next ReadyForQuery. Returns their total length and the first error, if any.
 pub(crate) fn until_ready(bytes: &[u8]) -> Parsed<CallResult> {
-    let (mut at, mut result) = (0, Ok(()));
+    let mut at = 0;
+    let mut result = Ok(());
     while let Some((kind, body, used)) = first_message(&bytes[at..])? {
         at += used;
         match kind {

@@ -202,7 +202,8 @@ impl Consensus {
     pub(super) fn tick_leadership(&mut self) {
         let count = |ticks: &mut u64, condition: bool| *ticks = if condition { *ticks + 1 } else { 0 };
         let is_clock_skewed = self.is_clock_skewed();
-        let (replica, state) = (&self.replica, &mut self.leadership);
+        let replica = &self.replica;
+        let state = &mut self.leadership;
         let waits_for_quorum = replica.is_leader()
             && !replica.is_sole_voter()
             && replica.delivered_index() < replica.last_index();
@@ -366,7 +367,8 @@ impl Consensus {
         self.leadership.serving_epoch = self.leader_epoch();
         self.send_heartbeat();
         self.record_phase(|change| &mut change.serving_ms);
-        let (state, term) = (&mut self.leadership, self.replica.term());
+        let state = &mut self.leadership;
+        let term = self.replica.term();
         state.changes.extend(state.change.take().map(|(change, _)| LeaderChange { term, ..change }));
         if state.changes.len() > LEADER_CHANGES_MAX {
             state.changes.pop_front();

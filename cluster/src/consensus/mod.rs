@@ -365,7 +365,9 @@ impl Consensus {
             && !self.replica.waits_for_disk()
             && self.peers.values().all(has_recent_heartbeat);
         let ticks = if is_idle { HEARTBEAT_TICKS } else { 1 };
-        (0..ticks).for_each(|_| self.tick());
+        for _ in 0..ticks {
+            self.tick();
+        }
         ticks
     }
 

@@ -23,12 +23,15 @@ pub(super) struct Peer {
 
 impl Peer {
     pub(super) fn record_heartbeat(&mut self, heartbeat: Heartbeat, tick: u64, wall_us: i64) {
-        match self.is_alive(tick) {
-            true => self.commits.record(heartbeat.committed_index),
-            false => self.commits = RecentCommits::at(heartbeat.committed_index),
+        if self.is_alive(tick) {
+            self.commits.record(heartbeat.committed_index)
+        } else {
+            self.commits = RecentCommits::at(heartbeat.committed_index)
         }
         self.clock_offset_us = heartbeat.wall_us.saturating_sub(wall_us);
-        (self.heartbeat, self.last_heartbeat_tick, self.is_down) = (heartbeat, Some(tick), false);
+        self.heartbeat = heartbeat;
+        self.last_heartbeat_tick = Some(tick);
+        self.is_down = false;
     }
 
     /// Returns whether the peer has sent heartbeats and then stopped.

@@ -74,7 +74,8 @@ impl Consensus {
     /// Returns whether a live member needs snapshots and the existing ones are not usable for it.
     #[must_use]
     pub fn needs_snapshots(&self) -> bool {
-        let (state, start_index) = (&self.snapshots, self.replica.start_index());
+        let state = &self.snapshots;
+        let start_index = self.replica.start_index();
         let usable = state.offered.as_ref().filter(|meta| meta.index >= start_index && !state.may_be_corrupt);
         self.replica.peers().iter().any(|peer| {
             self.is_alive(peer.member)
@@ -146,7 +147,8 @@ impl Consensus {
             let is_idle = progress.awaits_snapshot && !peer.heartbeat.is_receiving;
             peer.idle_offer_ticks = if is_idle { peer.idle_offer_ticks + 1 } else { 0 };
             if peer.idle_offer_ticks >= OFFER_RETRY_TICKS {
-                (peer.idle_offer_ticks, peer.failed_offers) = (0, peer.failed_offers + 1);
+                peer.idle_offer_ticks = 0;
+                peer.failed_offers = peer.failed_offers + 1;
                 self.snapshots.may_be_corrupt |= peer.failed_offers.is_multiple_of(OFFERS_PER_SNAPSHOT);
                 self.replica.report_snapshot(progress.member, false);
             }

@@ -89,7 +89,8 @@ impl CopiedLog {
                 expected: (number, sequence),
             });
         }
-        let (mut offset, mut sequence) = (SEGMENT_HEADER_BYTES, header.first_sequence);
+        let mut offset = SEGMENT_HEADER_BYTES;
+        let mut sequence = header.first_sequence;
         while offset < segment.len() as u64 {
             let record = format::decode_record(header.number, segment, offset)
                 .filter(|record| record.location.sequence == sequence)

@@ -109,7 +109,8 @@ impl SegmentHeader {
         if read_u32(bytes, 12) != Self::crc(bytes) {
             return Err("segment header checksum mismatch");
         }
-        let (number, first_sequence) = (read_u64(bytes, 16), read_u64(bytes, 24));
+        let number = read_u64(bytes, 16);
+        let first_sequence = read_u64(bytes, 24);
         if number > COUNT_MAX {
             return Err("segment number is out of range");
         }
@@ -222,7 +223,8 @@ pub(super) fn is_remnant_of(sequence: u64, bytes: &[u8]) -> bool {
     if bytes.len() < RECORD_HEADER_BYTES {
         return has_magic;
     }
-    let (found, synced) = (read_u64(bytes, 16), read_u64(bytes, 24));
+    let found = read_u64(bytes, 16);
+    let synced = read_u64(bytes, 24);
     let is_stale = synced < found && found < sequence;
     if has_magic { !is_stale } else { (found, synced) == (sequence, sequence - 1) }
 }

@@ -106,7 +106,8 @@ impl ReceiptFile {
         // The member may have voted and acknowledged entries in its last term, so it advances to the next.
         let term = term + u64::from(lost.is_some());
         if term > log.hard_state.term {
-            (log.hard_state.term, log.hard_state.vote) = (term, 0);
+            log.hard_state.term = term;
+            log.hard_state.vote = 0;
         }
         let last = Position { term: log.term_of(log.last_index()).unwrap_or(0), index: log.last_index() };
         let vote_floor = stored.vote_floor.max(lost.unwrap_or_default());

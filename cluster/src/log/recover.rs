@@ -104,7 +104,8 @@ impl GroupReplay {
         if let Some(first) = self.entries.front().filter(|first| first.index != start + 1) {
             return Err(format!("entries {} to {} are missing", start + 1, first.index - 1));
         }
-        let (commit, last_index) = (self.hard_state.commit, self.last_index());
+        let commit = self.hard_state.commit;
+        let last_index = self.last_index();
         if commit > last_index {
             return Err(format!("entries up to {commit} are committed, but the log ends at {last_index}"));
         }

@@ -50,7 +50,8 @@ impl<'a> Repair<'a> {
         snapshot: &SnapshotMeta,
     ) -> Result<Option<Self>, LogError> {
         let suffix = valid_suffix(disk, directory, database)?;
-        let (compaction, directory) = (compaction(&suffix, group, snapshot), directory.to_path_buf());
+        let compaction = compaction(&suffix, group, snapshot);
+        let directory = directory.to_path_buf();
         Ok(compaction.map(|compaction| Self { disk, directory, database, suffix, compaction }))
     }
 
@@ -71,11 +72,14 @@ impl<'a> Repair<'a> {
 
     /// Replaces a segment file atomically, adding `extra` to its last record.
     fn rewrite(&self, segment: &Segment, extra: Option<&GroupAppend>) -> Result<(), LogError> {
-        let (number, first_sequence) = (segment.number, segment.records[0].location.sequence);
-        let (path, draft) = (self.directory.join(segment_name(number)), self.directory.join("repair.tmp"));
+        let number = segment.number;
+        let first_sequence = segment.records[0].location.sequence;
+        let path = self.directory.join(segment_name(number));
+        let draft = self.directory.join("repair.tmp");
         let header =
             SegmentHeader { version: FORMAT_VERSION, number, first_sequence, database: self.database };
-        let (mut content, mut buffer) = (header.encode().to_vec(), Vec::new());
+        let mut content = header.encode().to_vec();
+        let mut buffer = Vec::new();
         for (count, record) in (1..).zip(&segment.records) {
             let parts = format::decode_payload(&record.payload)
                 .map_err(|reason| LogError::corrupt(&path, record.location.offset, reason))?;
@@ -107,7 +111,9 @@ fn segment_numbers(disk: &dyn Disk, directory: &Path) -> Result<impl Iterator<It
 
 /// Returns the longest run of consecutive valid records that reaches the end of the log.
 fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Result<Vec<Segment>, LogError> {
-    let (mut suffix, mut next_number, mut next_sequence) = (Vec::new(), 0, 0);
+    let mut suffix = Vec::new();
+    let mut next_number = 0;
+    let mut next_sequence = 0;
     for number in segment_numbers(disk, directory)? {
         let path = directory.join(segment_name(number));
         let bytes = disk.read(&path).map_err(LogError::io("read", &path))?;
@@ -121,13 +127,15 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
         if number != next_number || beginning != Some((number, next_sequence)) {
             suffix.clear();
         }
-        let (mut records, mut offset) = (Vec::new(), SEGMENT_HEADER_BYTES);
+        let mut records = Vec::new();
+        let mut offset = SEGMENT_HEADER_BYTES;
         while let Some(record) = next_valid_record(number, &bytes, offset) {
             if record.location.sequence != next_sequence {
                 suffix.clear();
                 records.clear();
             }
-            (offset, next_sequence) = (record.end(), record.location.sequence.wrapping_add(1));
+            offset = record.end();
+            next_sequence = record.location.sequence.wrapping_add(1);
             records.push(record);
         }
         if !records.is_empty() {
@@ -140,7 +148,9 @@ fn valid_suffix(disk: &dyn Disk, directory: &Path, database: DatabaseId) -> Resu
 
 /// Returns the part that turns `suffix` into a complete log, or `None` if something would be missing.
 fn compaction(suffix: &[Segment], group: u32, snapshot: &SnapshotMeta) -> Option<GroupAppend> {
-    let (mut log, mut is_end_known, mut is_vote_known) = (GroupReplay::default(), false, false);
+    let mut log = GroupReplay::default();
+    let mut is_end_known = false;
+    let mut is_vote_known = false;
     for record in suffix.iter().flat_map(|segment| &segment.records) {
         for part in
             format::decode_payload(&record.payload).ok()?.into_iter().filter(|part| part.group == group)

@@ -183,7 +183,8 @@ impl NewSpare {
 
     /// Fills the next step. Returns `None` once the spare is complete and has been added to the pool.
     pub fn fill_step(mut self) -> Result<Option<NewSpare>, LogError> {
-        let (path, Range { start, end }) = (self.spares.path(self.number), self.unwritten.clone());
+        let path = self.spares.path(self.number);
+        let Range { start, end } = self.unwritten.clone();
         let to = end.min(start + Self::STEP_BYTES);
         write_zeros(&*self.file, start, to).map_err(LogError::io("fill", &path))?;
         self.file.sync().map_err(LogError::io("sync", &path))?;
@@ -213,7 +214,8 @@ mod tests {
     /// If incomplete spares were not removed, every attempt on a full disk would leave another file behind.
     #[test]
     fn dropping_incomplete_spare_removes_its_file() {
-        let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new("/log"));
+        let disk = Arc::new(FaultyDisk::new(1));
+        let directory = Path::new("/log");
         disk.create_dir(directory).unwrap();
         let pool = Arc::new(SparePool::new(disk.clone(), directory.to_path_buf()));
         let half = pool.begin(1 << 20).unwrap().fill_step().unwrap();

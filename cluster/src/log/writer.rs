@@ -94,7 +94,8 @@ impl OpenSegment {
     /// Appends a record. The first write to each page is padded with zeros to the end of the page, because a
     /// partial write to an uncached page would make the kernel read it from disk first.
     fn append(&mut self, record: &mut Vec<u8>) -> std::io::Result<()> {
-        let (record_bytes, end) = (record.len(), self.offset + record.len() as u64);
+        let record_bytes = record.len();
+        let end = self.offset + record.len() as u64;
         let page_end = end.next_multiple_of(PAGE_BYTES);
         if page_end - PAGE_BYTES >= self.offset && page_end <= self.spare_bytes {
             record.resize((page_end - self.offset) as usize, 0);
@@ -183,7 +184,8 @@ impl LogWriter {
             writer.sync_open()?;
             writer.sealed_segment = writer.metadata.segments.keys().next_back().copied().unwrap_or(0);
             writer.spares.discard_all();
-            (writer.open, writer.reclaim_due) = (None, true);
+            writer.open = None;
+            writer.reclaim_due = true;
             writer.write_record(&LogBatch { groups: Vec::new() })?;
             writer.sync_open()
         })?;
@@ -256,7 +258,9 @@ impl LogWriter {
         self.metadata.add_record(location, sequence, open.offset);
         for part in &batch.groups {
             self.reclaim_due |= self.metadata.add_part(part, location);
-            self.receipt.iter_mut().for_each(|receipt| receipt.track(part));
+            for receipt in self.receipt.iter_mut() {
+                receipt.track(part);
+            }
         }
         Ok(())
     }
@@ -408,7 +412,9 @@ mod tests {
 
     #[test]
     fn first_write_to_spare_page_is_zero_padded() {
-        let (disk, path, spare_bytes) = (FaultyDisk::new(1), Path::new("spare"), 3 * PAGE_BYTES);
+        let disk = FaultyDisk::new(1);
+        let path = Path::new("spare");
+        let spare_bytes = 3 * PAGE_BYTES;
         disk.overwrite(path, &vec![9; spare_bytes as usize]);
         let mut open = OpenSegment { number: 1, file: disk.open(path).unwrap(), offset: 64, spare_bytes };
         // Appends a record, then counts the file's padding bytes, record bytes and old bytes.

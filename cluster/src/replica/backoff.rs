@@ -20,7 +20,8 @@ pub(super) struct ElectionBackoff {
 impl Replica {
     /// Cancels the effect of the next tick on the election timer if the backoff requires it.
     pub(super) fn back_off_election_timer(&mut self) {
-        let (raft, backoff) = (&mut self.node.raft, &mut self.backoff);
+        let raft = &mut self.node.raft;
+        let backoff = &mut self.backoff;
         let is_new_term = std::mem::replace(&mut backoff.term, raft.term) != raft.term;
         let has_working_leader = match raft.state {
             StateRole::Leader => raft.commit_to_current_term(),

@@ -288,7 +288,8 @@ impl Replica {
         // A single node needs no entry checksum, because the entry goes straight into a checksummed log
         // record.
         if !self.members.is_single_member() {
-            (entry.term, entry.index) = (self.term(), self.last_index() + 1);
+            entry.term = self.term();
+            entry.index = self.last_index() + 1;
             checksum::add(&mut entry);
         }
         let message = Message {

@@ -37,7 +37,8 @@ impl Replica {
     /// one slow disk does not add latency. Membership changes still wait for the local disk (see
     /// `handle_ready`).
     fn deliver_before_local_sync(&mut self, out: &mut Outbox) -> bool {
-        let (from, committed) = (self.delivered_index, self.committed_index());
+        let from = self.delivered_index;
+        let committed = self.committed_index();
         if committed <= from || from < self.durable_index() {
             return false;
         }

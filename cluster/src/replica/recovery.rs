@@ -48,7 +48,9 @@ impl Replica {
     pub(crate) fn reelection_request(&self, RaftMessage(message): &RaftMessage) -> Option<RaftMessage> {
         let is_from_leader = matches!(message.msg_type, MessageType::MsgAppend | MessageType::MsgHeartbeat);
         (is_from_leader && message.term < self.term() && self.leader().is_none()).then(|| {
-            let (from, to, term) = (self.member, message.from, self.term());
+            let from = self.member;
+            let to = message.from;
+            let term = self.term();
             RaftMessage(Message {
                 msg_type: MessageType::MsgTimeoutNow,
                 from,

@@ -89,7 +89,8 @@ pub enum StartError {
 ///
 /// Fails if the two conflict or entries are missing between them.
 pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Result<(), StartError> {
-    let (group, state) = (recovered.group, &recovered.state);
+    let group = recovered.group;
+    let state = &recovered.state;
     let Some(start) = &state.start else {
         let missing = |snapshot: &SnapshotMeta| StartError::LogMissing { group, snapshot: snapshot.index };
         return snapshot.map_or(Ok(()), |snapshot| Err(missing(snapshot)));
@@ -99,7 +100,9 @@ pub fn check(recovered: &RecoveredGroup, snapshot: Option<&SnapshotMeta>) -> Res
         return Err(StartError::SnapshotMissing { group, log_start: start.index, snapshot });
     }
     let Some(snapshot) = snapshot else { return Ok(()) };
-    let (index, snapshot_term, log_end) = (snapshot.index, snapshot.term, state.last_index());
+    let index = snapshot.index;
+    let snapshot_term = snapshot.term;
+    let log_end = state.last_index();
     if index > log_end && snapshot.members.is_single_member() {
         return Err(StartError::SnapshotAhead { group, snapshot: index, log_end });
     }

@@ -180,10 +180,14 @@ fn deposed_sole_voter_campaigns_only_after_log_is_durable() {
     let request = raft::eraftpb::Message { msg_type, from: 9, to: 1, term: 3, ..Default::default() };
     peer.replica.step(RaftMessage(request)).unwrap();
     peer.replica.campaign();
-    (0..100).for_each(|_| peer.replica.tick());
+    for _ in 0..100 {
+        peer.replica.tick();
+    }
     assert!(!peer.replica.is_leader());
     peer.settle();
-    (0..100).for_each(|_| peer.replica.tick());
+    for _ in 0..100 {
+        peer.replica.tick();
+    }
     peer.settle();
     assert_eq!(peer.blocks(), [b"a"]);
 }
@@ -279,7 +283,9 @@ fn new_member_catches_up_by_snapshot_and_becomes_voter() {
     peers[0].replica.compact(&meta);
     peers.push(Peer::new(2, &[]));
     for _ in 0..30 {
-        peers.iter_mut().for_each(|peer| peer.replica.tick());
+        for peer in peers.iter_mut() {
+            peer.replica.tick();
+        }
         exchange(&mut peers);
     }
     let installed = peers[1].out.snapshot_to_install.take().unwrap();
@@ -366,7 +372,8 @@ fn invalid_messages_are_rejected() {
         RaftMessage(Message { msg_type: kind, from: 2, to: 1, term: 2, ..Message::default() })
     };
     let rejected = |peer: &mut Peer, message: RaftMessage| {
-        let (term, last) = (peer.replica.term(), peer.replica.last_index());
+        let term = peer.replica.term();
+        let last = peer.replica.last_index();
         let error = peer.replica.step(message).unwrap_err();
         assert_eq!((peer.replica.term(), peer.replica.last_index()), (term, last));
         error
@@ -408,7 +415,8 @@ fn invalid_messages_are_rejected() {
 fn replaced_entry_check_ignores_deposed_leaders() {
     let mut peers = three_members();
     let replica = &mut peers[0].replica;
-    let (term, index) = (replica.term(), replica.committed_index());
+    let term = replica.term();
+    let index = replica.committed_index();
     let message_of = |msg_type, term| Message { msg_type, from: 2, to: 1, term, ..Message::default() };
     let other_entry =
         |term| RaftMessage(Message { index, log_term: 99, ..message_of(MessageType::MsgAppend, term) });
@@ -514,7 +522,9 @@ fn forget_leader_allows_election_without_timeout() {
     peers[0].replica.campaign();
     exchange(&mut peers);
     assert!(!peers[0].replica.is_leader(), "the other member still follows the old leader");
-    peers.iter_mut().for_each(|peer| peer.replica.forget_leader());
+    for peer in peers.iter_mut() {
+        peer.replica.forget_leader();
+    }
     peers[0].replica.campaign();
     exchange(&mut peers);
     assert!(peers[0].replica.ready_to_lead());

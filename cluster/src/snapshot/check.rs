@@ -52,7 +52,8 @@ impl Stream<'_> {
         let head_bytes = (sections_at - FILE_HEADER_BYTES) as u64;
         self.offset += (&mut *self.source).take(head_bytes).read_to_end(&mut file)? as u64;
         let (head, _) = format::decode_head(&Bytes::from(file))?;
-        let (mut sections, mut headers_crc) = (0, crc32c::crc32c(&header));
+        let mut sections = 0;
+        let mut headers_crc = crc32c::crc32c(&header);
         loop {
             let start = self.array::<SECTION_HEADER_BYTES>()?;
             if format::is_footer(&start) {
@@ -90,7 +91,8 @@ impl Stream<'_> {
 
     /// Returns the checksum of the next `data_bytes` bytes and skips the padding after them.
     fn crc(&mut self, data_bytes: u64) -> io::Result<u32> {
-        let (mut crc, mut remaining) = (0, data_bytes);
+        let mut crc = 0;
+        let mut remaining = data_bytes;
         while remaining > 0 {
             let chunk_len =
                 usize::try_from(remaining).map_or(CHUNK_BYTES, |remaining| remaining.min(CHUNK_BYTES));

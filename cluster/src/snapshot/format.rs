@@ -269,7 +269,8 @@ pub(super) fn decode_section_header(
     if header[0..4] != SECTION_MAGIC || crc32c::crc32c(&header[0..20]) != read_u32(header, 20) {
         return Err(format!("invalid section header at offset {offset}").into());
     }
-    let (kind, data_bytes) = (read_u32(header, 4), read_u64(header, 8));
+    let kind = read_u32(header, 4);
+    let data_bytes = read_u64(header, 8);
     Ok(SectionHeader { kind, data_bytes, data_crc: read_u32(header, 16) })
 }
 

@@ -102,7 +102,9 @@ fn leader_stays_when_all_nodes_have_the_same_problem() {
     for (component, outage) in [(Component::Scheduler, None), (Component::Executor, Some(Outage::Stalled))] {
         let mut nodes = Nodes::three();
         let term = nodes.term();
-        nodes.0.iter_mut().for_each(|node| node.faults.stalled = Some(component));
+        for node in nodes.0.iter_mut() {
+            node.faults.stalled = Some(component);
+        }
         nodes.load(90);
         assert_eq!((nodes.term(), nodes.outages()), (term, vec![outage; 3]));
     }
@@ -134,7 +136,8 @@ fn slow_disks_keep_their_leader_and_can_elect_another() {
         let mut nodes = Nodes::three();
         let term = nodes.term();
         for (node, extra_ms) in nodes.0.iter_mut().zip([100, 50, 0]) {
-            (node.is_disk_stalled, node.faults.sync_ms) = (true, sync_ms + extra_ms);
+            node.is_disk_stalled = true;
+            node.faults.sync_ms = sync_ms + extra_ms;
         }
         nodes.load(90);
         assert_eq!((nodes.term(), nodes.leader()), (term, Some(0)), "{sync_ms} ms");
@@ -147,7 +150,9 @@ fn slow_disks_keep_their_leader_and_can_elect_another() {
 #[test]
 fn followers_report_that_the_leader_rejects_writes() {
     let mut nodes = Nodes::three();
-    nodes.0[1..].iter_mut().for_each(|node| node.consensus.drain());
+    for node in nodes.0[1..].iter_mut() {
+        node.consensus.drain();
+    }
     nodes.exchange();
     nodes.0[0].consensus.set_low_on_space(true);
     nodes.load(1);
@@ -157,7 +162,9 @@ fn followers_report_that_the_leader_rejects_writes() {
 #[test]
 fn election_timeout_is_configurable() {
     let mut nodes = Nodes(Vec::new());
-    ["a", "b", "c"].into_iter().for_each(|name| nodes.add_with_timeout(name, 5_000));
+    for name in ["a", "b", "c"] {
+        nodes.add_with_timeout(name, 5_000);
+    }
     nodes.run(5 * SECOND);
     nodes.0[0].is_isolated = true;
     nodes.run(4 * SECOND);

@@ -19,7 +19,10 @@ fn run(seed: u64, chaos_steps: usize) -> World {
 
 #[test]
 fn raft_is_safe_under_crashes_partitions_and_message_loss() {
-    let (mut committed, mut crashes, mut installed, mut leaders) = (0, 0, 0, 0);
+    let mut committed = 0;
+    let mut crashes = 0;
+    let mut installed = 0;
+    let mut leaders = 0;
     for seed in 0..30 {
         let world = run(seed, 1500);
         committed += world.oracle.committed_count();

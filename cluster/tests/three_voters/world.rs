@@ -55,7 +55,9 @@ impl World {
             proposals: 0,
             fault_rate,
         };
-        (0..count).for_each(|member| world.start(member));
+        for member in 0..count {
+            world.start(member);
+        }
         world
     }
 
@@ -86,14 +88,14 @@ impl World {
 
     pub(crate) fn chaos_step(&mut self) {
         if self.chance(0.01) {
-            let (from, to) = (
-                self.random.random_range(0..self.members.len()),
-                self.random.random_range(0..self.members.len()),
-            );
+            let from = self.random.random_range(0..self.members.len());
+            let to = self.random.random_range(0..self.members.len());
             self.blocked[from][to] ^= true;
         }
         if self.chance(0.005) {
-            self.blocked.iter_mut().flatten().for_each(|blocked| *blocked = false);
+            for blocked in self.blocked.iter_mut().flatten() {
+                *blocked = false;
+            }
         }
         for member in 0..self.members.len() {
             self.chaos_member(member);
@@ -190,7 +192,8 @@ impl World {
     }
 
     fn deliver_message(&mut self, message: RaftMessage) {
-        let (from, to) = (message.from() as usize - 1, message.to() as usize - 1);
+        let from = message.from() as usize - 1;
+        let to = message.to() as usize - 1;
         let is_snapshot = message.snapshot().is_some();
         let reachable = !self.blocked[from][to] && self.members[to].running.is_some();
         let mut received = false;
@@ -240,7 +243,9 @@ impl World {
     /// every committed entry.
     pub(crate) fn heal(&mut self) {
         self.fault_rate = 0.0;
-        self.blocked.iter_mut().flatten().for_each(|blocked| *blocked = false);
+        for blocked in self.blocked.iter_mut().flatten() {
+            *blocked = false;
+        }
         for member in 0..self.members.len() {
             if self.members[member].disk.is_crashed() {
                 self.power_cut(member);

@@ -100,7 +100,8 @@ impl<'a> Measurements<'a> {
 
     pub(crate) fn record(&mut self, event: &Replayed<'_>) {
         let Replayed { policy, id, decision, label, evaluation, observations } = *event;
-        let (sample, original) = (Sample::new(policy, id, decision, label), &decision.evaluation);
+        let sample = Sample::new(policy, id, decision, label);
+        let original = &decision.evaluation;
         let observed = Observed { policy, event: &decision.event, at_us: decision.at_us, observations };
         self.scores.add(&sample, evaluation, Some(observed));
         if original.outcome == Outcome::None {
@@ -289,11 +290,13 @@ impl Backtest<'_> {
     }
 
     pub(crate) fn result(&self, tallies: Vec<Measurements<'_>>) -> BacktestResult {
-        let (mut policies, mut guards) = (Vec::new(), ByRule::new());
+        let mut policies = Vec::new();
+        let mut guards = ByRule::new();
         let mut warnings = Vec::new();
         for Measurements { policy, mut comparison, differing, scores } in tallies {
-            let (name, before, after) =
-                (&policy.id.name, comparison.before.decisions(), comparison.after.decisions());
+            let name = &policy.id.name;
+            let before = comparison.before.decisions();
+            let after = comparison.after.decisions();
             if (1..after).contains(&before) {
                 warnings.push(format!("{name}: the baseline covers only {before} of {after} events"));
             }
@@ -342,8 +345,8 @@ impl Replay<'_> {
     ) -> Result<(), Abort> {
         let chronology @ Chronology { changes, end, .. } = &self.chronology;
         let policies: Vec<_> = tallies.iter().map(|tally| tally.policy).collect();
-        let (mut changes, mut labels) =
-            (changes.iter().peekable(), LabelReplay::new(&self.labels, &policies));
+        let mut changes = changes.iter().peekable();
+        let mut labels = LabelReplay::new(&self.labels, &policies);
         let mut decisions = chronology.decisions().take_while(|it| Some(it.position) <= *end).peekable();
         let mut left = chronology.count;
         while decisions.peek().is_some() {
@@ -380,7 +383,9 @@ impl Sandbox {
     fn prefetch(&self, next: &[PastDecision<'_>], policies: &[&Policy]) -> Result<(), Abort> {
         const EXTENT: Extent = Extent { newest_rows: 32, has_strings: false };
         let mut rows = RowPrefetch::default();
-        next.iter().for_each(|decision| prefetch_bytes(&decision.entry));
+        for decision in next.iter() {
+            prefetch_bytes(&decision.entry);
+        }
         for decision in next {
             let policy = policies[decision.policy()];
             rows.add(&self.store, policy.event.table, decision.key_tag(policy)?, EXTENT);
@@ -400,8 +405,8 @@ impl Sandbox {
         progress: &mut dyn Progress,
     ) -> Result<(), Abort> {
         progress.begin("reading other rows", None);
-        let (read, written) =
-            (tables_read(policies), BTreeSet::from_iter(policies.iter().map(|it| it.event.table)));
+        let read = tables_read(policies);
+        let written = BTreeSet::from_iter(policies.iter().map(|it| it.event.table));
         for &id in read.union(&written) {
             let Some(source) = snapshot.catalog().find(&self.store.catalog().table(id).name) else {
                 continue;
@@ -415,7 +420,8 @@ impl Sandbox {
             if !read.contains(&id) || count.unwrap_or_else(|| snapshot.count(source)) == 0 {
                 continue;
             }
-            let (rows, source) = (snapshot.rows(source), snapshot.catalog().table(source));
+            let rows = snapshot.rows(source);
+            let source = snapshot.catalog().table(source);
             if policies.iter().flat_map(|policy| &policy.sources.labeled).any(|it| it.path.table == id) {
                 gaps.copied_labels.insert(source.name.clone());
             }

@@ -144,7 +144,8 @@ impl ChangeLog {
         position: u128,
         limit: usize,
     ) -> Result<(Vec<ChangedDecision>, Option<u128>), DiskError> {
-        let (mut found, mut scanned_bytes) = (Vec::new(), 0);
+        let mut found = Vec::new();
+        let mut scanned_bytes = 0;
         let Some(view) = &self.0 else { return Ok((found, None)) };
         let mut cursor = view.range(&position.to_be_bytes(), &[u8::MAX; 17], Direction::Forward);
         while let Some((key, value)) = cursor.next()? {
@@ -224,12 +225,15 @@ impl Backtest<'_> {
         progress: &mut dyn Progress,
     ) -> Result<Sorted<3>, Abort> {
         let catalog = CompiledCatalog::from(snapshot.catalog().clone());
-        let (period, ranking) = (self.period.clone(), Default::default());
+        let period = self.period.clone();
+        let ranking = Default::default();
         let backtest = Backtest { candidate: Some(&catalog), reinstates: false, period, ranking, ..*self };
-        let (mut decisions, mut bytes) = (Sorter::new(&snapshot.scratch), Vec::new());
+        let mut decisions = Sorter::new(&snapshot.scratch);
+        let mut bytes = Vec::new();
         backtest.replay(snapshot, &mut BaselineProgress(progress), false, &mut |event, _| {
             if *event.evaluation != event.decision.evaluation {
-                let (evaluation, observations) = (event.evaluation.clone(), Cow::default());
+                let evaluation = event.evaluation.clone();
+                let observations = Cow::default();
                 bytes.clear();
                 StoredDecision { evaluation, observations, ..event.decision.clone() }.write(&mut bytes);
                 decisions.insert(event_key(event), &[&bytes]);

@@ -129,7 +129,8 @@ impl EventDigest {
     pub(crate) fn add(&mut self, fingerprint: (i64, u64)) {
         // Avoid the Fx hasher here: a sum of Fx hashes stays the same when two events swap their timestamps.
         let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(fingerprint);
-        (self.count, self.sum) = (self.count + 1, self.sum.wrapping_add(hash));
+        self.count = self.count + 1;
+        self.sum = self.sum.wrapping_add(hash);
     }
 }
 
@@ -171,10 +172,12 @@ impl<'v> Chronology<'v> {
         progress.begin("reading decisions", Some(snapshot.decisions() as u64));
         for (index, partition) in (0..).zip(snapshot.partitions()) {
             partition.visit(snapshot.tables.table_id(TollgateDecisions::ID), true, progress, |row| {
-                let (strings, row) = (row.tail, TollgateDecisionsRef::from(row));
+                let strings = row.tail;
+                let row = TollgateDecisionsRef::from(row);
                 let decision = DecisionHeader::read(row.decision())?;
                 let Some(number) = policy_position(policies, &decision) else { return Ok(()) };
-                let (policy, DecisionExtras { import, labels, .. }) = (policies[number], decision.extras()?);
+                let policy = policies[number];
+                let DecisionExtras { import, labels, .. } = decision.extras()?;
                 chronology.imported += usize::from(import.is_some());
                 let lacks_time = !labels.is_empty() && labels.iter().all(|label| label.known_us.is_none());
                 chronology.without_label_time += usize::from(import.is_some() && lacks_time);
@@ -195,7 +198,8 @@ impl<'v> Chronology<'v> {
                 Ok(())
             })?;
         }
-        (chronology.count, chronology.decisions) = (decisions.inserts() as usize, Some(decisions.finish()));
+        chronology.count = decisions.inserts() as usize;
+        chronology.decisions = Some(decisions.finish());
         chronology.add_ledgers(snapshot, shared, &policies[0].id.pack);
         let order = |(at_us, change): &(i64, Change<'_>)| (*at_us, !matches!(change, Change::Unlist { .. }));
         chronology.changes.sort_by(paced(progress, order));
@@ -315,7 +319,9 @@ mod tests {
 
     fn digest(fingerprints: &[(i64, u64)]) -> EventDigest {
         let mut digest = EventDigest::default();
-        fingerprints.iter().for_each(|fingerprint| digest.add(*fingerprint));
+        for fingerprint in fingerprints.iter() {
+            digest.add(*fingerprint);
+        }
         digest
     }
 

@@ -146,7 +146,7 @@ impl<'p> KeyColumns<'p> {
     /// column is preferred.
     fn positions(&self, id: TableId, table: &TableDef) -> Vec<usize> {
         let names = self.by_table.get(&id);
-        let found = Vec::from_iter(names.unwrap_or(&self.all).iter().filter_map(|name| table.column(name)));
+        let found: Vec<_> = names.unwrap_or(&self.all).iter().filter_map(|name| table.column(name)).collect();
         let home = table.partition_column.filter(|home| names.is_none() && found.contains(home));
         home.map_or(found, |home| vec![home])
     }
@@ -217,7 +217,8 @@ impl Search<'_, '_> {
     /// Searches the pack's tables. Tables of other packs are skipped, because a column with the same name may
     /// identify a different entity.
     fn tables(&mut self, pack: &PackDef, key_columns: &KeyColumns<'_>) -> Result<(), Abort> {
-        let (catalog, key) = (self.snapshot.catalog(), self.key.clone());
+        let catalog = self.snapshot.catalog();
+        let key = self.key.clone();
         let declared = tollgate_rules::compile::pack_schema::declare(pack)
             .map_err(|error| Abort::Internal(error.to_string()))?
             .0
@@ -270,7 +271,9 @@ impl Search<'_, '_> {
         columns: &BTreeSet<&str>,
         decisions: &DecisionIds,
     ) -> Result<(), Abort> {
-        let (key, word, mut entries) = (self.key.clone(), self.word.clone(), Vec::new());
+        let key = self.key.clone();
+        let word = self.word.clone();
+        let mut entries = Vec::new();
         for list in
             lists.filter(|list| columns.iter().any(|column| column.eq_ignore_ascii_case(&list.column)))
         {
@@ -303,11 +306,11 @@ impl Search<'_, '_> {
                 columns.positions(policy.event.table, self.snapshot.catalog().table(policy.event.table));
             let is_key =
                 |value: &usize| policy.event.column_of(*value).is_some_and(|at| columns.contains(&at));
-            Vec::from_iter((0..policy.event.names.len()).filter(is_key))
+            (0..policy.event.names.len()).filter(is_key).collect::<Vec<_>>()
         };
         let active =
             Vec::from_iter(policies.of_pack(&pack.name).map(|policy| (&**policy, key_values(policy))));
-        let former = Vec::from_iter(paths.iter().map(|(policy, path)| (*policy, vec![path.value])));
+        let former: Vec<_> = paths.iter().map(|(policy, path)| (*policy, vec![path.value])).collect();
         let mut decisions = DecisionLocations::default();
         for (partition, view) in (0..).zip(self.snapshot.snapshots) {
             for row in view.stream_rows(self.snapshot.tables.table_id(TollgateDecisions::ID)) {
@@ -343,7 +346,8 @@ impl Search<'_, '_> {
         paths: &[(&Policy, &EntityPath)],
         ids: &DecisionIds,
     ) -> Result<(), Abort> {
-        let (key, word) = (self.key.clone(), self.word.clone());
+        let key = self.key.clone();
+        let word = self.word.clone();
         let suppressions = paths
             .iter()
             .filter(|(_, path)| path.is_home)
@@ -360,8 +364,8 @@ impl Search<'_, '_> {
             let entry = TollgateLedgersRef::from(row);
             let mentions_subject =
                 || entry.counterpart() == Some(&key) || mentions(entry.reason(), word.as_deref());
-            let (ledger, is_by_decision) =
-                (entry.ledger(), entry.decision().is_some_and(|id| ids.contains(id)));
+            let ledger = entry.ledger();
+            let is_by_decision = entry.decision().is_some_and(|id| ids.contains(id));
             let is_from_other_pack = || {
                 let name = ledger.split('.').next().unwrap_or_default();
                 name != pack.name && policies.of_pack(name).next().is_some()
@@ -375,7 +379,9 @@ impl Search<'_, '_> {
 
     /// Searches the built-in streams and the undelivered webhook messages.
     fn notifications(&mut self, pack: &str, entity: &str, ids: &DecisionIds) -> Result<(), Abort> {
-        let (key, word, catalog) = (self.key.clone(), self.word.clone(), self.snapshot.catalog());
+        let key = self.key.clone();
+        let word = self.word.clone();
+        let catalog = self.snapshot.catalog();
         let is_match = |body: &str| {
             let data = &serde_json::from_str::<serde_json::Value>(body).unwrap_or_default()["data"];
             let is_subject = data["entity"] == entity && data["entity_key"] == clip(&key);
@@ -456,13 +462,12 @@ impl Search<'_, '_> {
         table: TableId,
         is_match: impl Fn(u16, RowRef<'_>) -> bool,
     ) -> Result<(), Abort> {
-        let (snapshot, matches) = (self.snapshot, &mut self.matches);
+        let snapshot = self.snapshot;
+        let matches = &mut self.matches;
         let is_replicated =
             snapshot.catalog().is_replicated(table) || table == snapshot.tables.table_id(TollgateLists::ID);
-        let (views, definition) = (
-            if is_replicated { &snapshot.snapshots[..1] } else { snapshot.snapshots },
-            snapshot.catalog().table(table),
-        );
+        let views = if is_replicated { &snapshot.snapshots[..1] } else { snapshot.snapshots };
+        let definition = snapshot.catalog().table(table);
         let is_undeletable =
             definition.is_stream() || definition.is_view() && !snapshot.catalog().has_deletable_groups(table);
         for (partition, view) in (0..).zip(views) {
@@ -557,7 +562,8 @@ pub(crate) fn erase_from_streams(tx: &mut MultiTx<'_>, call: EraseFromStreams) -
         let positions =
             exporters.map(|exporter| exports::position(store, &exporter.export, name).unwrap_or(0));
         let positions = positions.chain(exports::slowest_webhook(store, name));
-        let (first_offset, before) = (positions.fold(offset + 1, u64::min), store.stream_bounds(stream).0);
+        let first_offset = positions.fold(offset + 1, u64::min);
+        let before = store.stream_bounds(stream).0;
         store.trim_stream(stream, first_offset);
         rows += first_offset.saturating_sub(before);
     }

@@ -72,7 +72,8 @@ impl ImportedEvent {
             evaluation: evaluation_of(policy, event.action.unwrap_or_default().into()),
             extras: DecisionExtras { computed, ..DecisionExtras::default() },
         };
-        let (mut bytes, label) = (Vec::with_capacity(256), event.label.map(String::from));
+        let mut bytes = Vec::with_capacity(256);
+        let label = event.label.map(String::from);
         decision.write(&mut bytes);
         Ok(ImportedEvent { decision: bytes.into(), id, occurrence, label, known_us: event.label_known_us })
     }
@@ -87,7 +88,8 @@ fn computable<'p>(policy: &'p Policy, source: &ColumnSource) -> Option<&'p Compu
 
 /// Returns the key and value of each [`computable`] column.
 fn computed_values(policy: &Policy, event: &PastEvent<'_>) -> Result<Vec<(i64, Value)>, Abort> {
-    let outputs = Vec::from_iter(policy.event.column_sources.iter().filter_map(|it| computable(policy, it)));
+    let outputs: Vec<_> =
+        policy.event.column_sources.iter().filter_map(|it| computable(policy, it)).collect();
     if outputs.is_empty() {
         return Ok(Vec::new());
     }
@@ -223,16 +225,22 @@ fn import(
     {
         return Ok(None);
     }
-    let (partitions, mut horizon) = (&mut Partitions::all(tx, &policy.sources), Horizon::NONE);
-    let results = Vec::from_iter(call.events.iter().zip(0..).map(|(event, position)| {
-        let result =
-            partitions.with_savepoint(|all| import_event(policy, all, event, position, &mut horizon));
-        result.unwrap_or_else(|error| RowResult {
-            status: RowStatus::Rejected,
-            is_labeled: false,
-            error: Some(error.to_string()),
+    let partitions = &mut Partitions::all(tx, &policy.sources);
+    let mut horizon = Horizon::NONE;
+    let results: Vec<_> = call
+        .events
+        .iter()
+        .zip(0..)
+        .map(|(event, position)| {
+            let result =
+                partitions.with_savepoint(|all| import_event(policy, all, event, position, &mut horizon));
+            result.unwrap_or_else(|error| RowResult {
+                status: RowStatus::Rejected,
+                is_labeled: false,
+                error: Some(error.to_string()),
+            })
         })
-    }));
+        .collect();
     horizon.store(&policy.event.table_name, partitions)?;
     Ok(Some(results))
 }
@@ -244,12 +252,14 @@ fn import_event(
     position: i32,
     horizon: &mut Horizon,
 ) -> Result<RowResult, Abort> {
-    let (table, now_us, mut decision) =
-        (&policy.event, partitions.now_us, StoredDecision::read(&event.decision)?);
+    let table = &policy.event;
+    let now_us = partitions.now_us;
+    let mut decision = StoredDecision::read(&event.decision)?;
     decision.adapt_to(table);
     table.check_past_time(decision.at_us, now_us).map_err(|error| Abort::user(error.to_string()))?;
     let id = event.occurrence.map_or(event.id, |nth| table.decision_id(&format!("{} {nth}", hex(&event.id))));
-    let (home, label) = (partitions.index_of(&decision.event[table.home]), label_of(policy, event, now_us)?);
+    let home = partitions.index_of(&decision.event[table.home]);
+    let label = label_of(policy, event, now_us)?;
     if let Some(known) = previous(policy, partitions, home, &id, &decision)? {
         let is_labeled = match label {
             Some((column, record)) => labels::log_label(policy, partitions, (home, &known), column, record)?,
@@ -351,12 +361,13 @@ fn loaded_row(
     decision: &StoredDecision<'_>,
     occurrence: Option<u32>,
 ) -> Result<Option<RowBuf>, Abort> {
-    let (definition, values) = (store.catalog().table(table.table), &decision.event);
+    let definition = store.catalog().table(table.table);
+    let values = &decision.event;
     let differs = |row: RowRef<'_>, at: usize| {
         table.column_of(at).is_some_and(|column| column_value(definition, row, column) != values[at])
     };
-    let (difference, mut copies) =
-        (|row: RowRef<'_>| table.identifying_values().find(|at| differs(row, *at)), 0);
+    let difference = |row: RowRef<'_>| table.identifying_values().find(|at| differs(row, *at));
+    let mut copies = 0;
     let row = labels::find_row(table, store, values, Some(decision.at_us), |row| match occurrence {
         None => table.id.is_some_and(|id| !differs(row, id)),
         Some(earlier) => {
@@ -391,7 +402,8 @@ pub(crate) fn insert_row(
     decision: &StoredDecision<'_>,
     label: Option<&str>,
 ) -> Result<(), Abort> {
-    let (at_us, action) = (decision.at_us, &*decision.evaluation.action);
+    let at_us = decision.at_us;
+    let action = &*decision.evaluation.action;
     Ok(dynamic::insert_columns(store, table.table, at_us, |position, writer| {
         if let Some(label) = label.filter(|_| table.label == Some(position)) {
             return writer.put_value(&label.into());

@@ -46,18 +46,21 @@ impl LabelSchedule {
         reads_labels: bool,
         progress: &mut dyn Progress,
     ) -> Result<LabelSchedule, Abort> {
-        let (scratch, is_verification) = (&snapshot.scratch, chronology.is_verification);
+        let scratch = &snapshot.scratch;
+        let is_verification = chronology.is_verification;
         let rows = if reads_labels { label_rows(snapshot, progress)? } else { Sorter::new(scratch).finish() };
-        let (mut decisions, mut by_event_time, mut by_position) =
-            (Sorter::new(scratch), Sorter::new(scratch), Sorter::new(scratch));
-        let (mut at_us, mut bytes) = (i64::MIN, Vec::new());
+        let mut decisions = Sorter::new(scratch);
+        let mut by_event_time = Sorter::new(scratch);
+        let mut by_position = Sorter::new(scratch);
+        let mut at_us = i64::MIN;
+        let mut bytes = Vec::new();
         for past in chronology.decisions().take_while(|_| reads_labels) {
             progress.advance(0)?;
             let header = DecisionHeader::read(past.bytes())?;
             let key @ [high, low, partition] = id_key(&past.id(), past.partition());
             at_us = if past.is_in_period() { at_us.max(header.at_us) } else { at_us };
             let own = match rows.get([high, low, partition, 0, 0]) {
-                Some(_) => Vec::from_iter(rows.with_prefix(&key).skip(1)),
+                Some(_) => rows.with_prefix(&key).skip(1).collect::<Vec<_>>(),
                 None if header.extras()?.labels.is_empty() => continue,
                 None => Vec::new(),
             };
@@ -88,7 +91,8 @@ impl LabelSchedule {
             decision.write(&mut bytes);
             decisions.insert(key, &[&past.policy().to_le_bytes(), &bytes]);
         }
-        let (by_event_time, by_position) = (by_event_time.finish(), by_position.finish());
+        let by_event_time = by_event_time.finish();
+        let by_position = by_position.finish();
         Ok(LabelSchedule { decisions: decisions.finish(), by_event_time, by_position, is_verification })
     }
 }
@@ -140,7 +144,8 @@ impl<'a> LabelReplay<'a> {
 
     /// Moves to a decision in the period. Call [`LabelReplay::write_next`] before evaluating it.
     pub(crate) fn advance(&mut self, decision: &PastDecision<'_>) -> Result<(), Abort> {
-        (self.position, self.now_us) = (decision.position, decision.decided_us());
+        self.position = decision.position;
+        self.now_us = decision.decided_us();
         self.at_us = self.at_us.max(DecisionHeader::read(decision.bytes())?.at_us);
         Ok(())
     }
@@ -162,17 +167,18 @@ impl<'a> LabelReplay<'a> {
     /// it became known, whereas the original decision could see it only after it was recorded.
     fn applies(&self, record: &LabelRecord<'_>) -> bool {
         let is_recorded = record.recorded_us < self.now_us;
-        match self.schedule.is_verification {
-            true => is_recorded,
-            false => record.known_us.is_some() || is_recorded && record.recorded_us != LabelRecord::LOADED_US,
+        if self.schedule.is_verification {
+            is_recorded
+        } else {
+            record.known_us.is_some() || is_recorded && record.recorded_us != LabelRecord::LOADED_US
         }
     }
 
     /// Returns a decision, with a log of all its labels that count for the current decision.
     fn decision<'e>(&self, entry: &'e [u8]) -> Result<(&'a Policy, StoredDecision<'e>), Abort> {
         let (policy, bytes) = entry.split_first_chunk().expect("an entry starts with the policy index");
-        let (policy, mut decision) =
-            (self.policies[usize::from_le_bytes(*policy)], StoredDecision::read(bytes)?);
+        let policy = self.policies[usize::from_le_bytes(*policy)];
+        let mut decision = StoredDecision::read(bytes)?;
         decision.adapt_to(&policy.event);
         decision.extras.labels.retain(|record| self.applies(record));
         Ok((policy, decision))

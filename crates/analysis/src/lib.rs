@@ -167,7 +167,9 @@ impl<'v> HistorySnapshot<'v> {
         const BATCH_ROWS: usize = 8;
         self.snapshots_for(table).iter().try_for_each(|snapshot| {
             snapshot.reader(table).visit(&mut |rows| {
-                rows.iter().filter(|_| with_strings).for_each(|row| prefetch_bytes(row.tail));
+                for row in rows.iter().filter(|_| with_strings) {
+                    prefetch_bytes(row.tail);
+                }
                 rows.chunks(BATCH_ROWS).try_for_each(|rows| {
                     progress.advance(rows.len() as u64)?;
                     rows.iter().try_for_each(|row| visit(*row))
@@ -213,7 +215,8 @@ impl<'v> HistorySnapshot<'v> {
 
     /// Reads labels from the event rows, so that labels set by SQL or a bulk load are included.
     fn labels(&self, policy: &Policy, progress: &mut dyn Progress) -> Result<Labels, Abort> {
-        let (event, mut labels) = (&policy.event, Sorter::new(&self.scratch));
+        let event = &policy.event;
+        let mut labels = Sorter::new(&self.scratch);
         let found = event.label.and(self.catalog().find(&event.table_name)).and_then(|number| {
             let table = self.catalog().table(number);
             let [id, home] = [event.id?, policy.home()].map(|value| table.column(&event.names[value]));
@@ -272,7 +275,7 @@ pub fn select_policy<'p>(
         |it: &&Policy| name.map_or(all.len() == 1, |name| it.id.name == name || it.id.full_name == name);
     all.iter().copied().find(is_selected).ok_or_else(|| {
         let problem = name.map_or("several policies".to_string(), |name| format!("no policy {name}"));
-        let names = Vec::from_iter(all.iter().map(|policy| policy.id.name.as_str())).join(", ");
+        let names = all.iter().map(|policy| policy.id.name.as_str()).collect::<Vec<_>>().join(", ");
         Abort::user(format!("pack {pack} has {problem} for events; use --policy with one of: {names}"))
     })
 }

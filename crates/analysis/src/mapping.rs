@@ -116,7 +116,7 @@ impl Header<'_> {
             name.chars().filter(|letter| letter.is_alphanumeric()).flat_map(char::to_lowercase)
         }
         let names = self.names;
-        let mut found = Vec::from_iter((0..names.len()).filter(|at| names[*at].trim() == name.trim()));
+        let mut found: Vec<_> = (0..names.len()).filter(|at| names[*at].trim() == name.trim()).collect();
         if found.is_empty() {
             found.extend((0..names.len()).filter(|at| folded(&names[*at]).eq(folded(name))));
         }
@@ -174,7 +174,9 @@ impl Header<'_> {
     fn check(&self, missing: &[(&str, bool)]) -> Result<Vec<String>, HeaderError> {
         let unused = self.names.iter().zip(&self.is_used).filter(|(name, used)| !**used && !name.is_empty());
         let unused = Vec::from_iter(unused.map(|(name, _)| name.as_str()));
-        let (mut errors, mut optional, mut warnings) = (Vec::new(), Vec::new(), Vec::new());
+        let mut errors = Vec::new();
+        let mut optional = Vec::new();
+        let mut warnings = Vec::new();
         for &(name, is_required) in missing {
             match nearest(name, unused.iter().copied()) {
                 _ if !is_required && self.options.columns.contains_key(name) => {}
@@ -213,11 +215,13 @@ impl ColumnMapping {
         headers: &[String],
         overrides: &ImportDefaults,
     ) -> Result<ColumnMapping, HeaderError> {
-        let (event, mut options) = (&policy.event, policy.import.with(overrides));
+        let event = &policy.event;
+        let mut options = policy.import.with(overrides);
         check_sizes(headers, &options)?;
         let known = event.file_columns();
         if let Some(name) = options.columns.keys().find(|name| !known.contains(&name.as_str())) {
-            let (hint, known) = (did_you_mean(name, known.iter().copied()), known.join(", "));
+            let hint = did_you_mean(name, known.iter().copied());
+            let known = known.join(", ");
             return Err(HeaderError(format!("cannot map {name}: the event's fields are {known}{hint}")));
         }
         let label_name = event.label.map(|_| event.label_columns[0].0.as_str());
@@ -232,7 +236,8 @@ impl ColumnMapping {
         let mut header = Header { names: headers, options: &options, is_used: vec![false; headers.len()] };
         let time = event.names[event.time].as_str();
         let time_field = event.fields().iter().position(|field| field.name == time);
-        let (mut fields, mut missing) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut missing = Vec::new();
         for (position, field) in event.fields().iter().enumerate() {
             fields.push(header.origin(policy, position)?);
             if matches!(fields[position], Origin::Absent) {
@@ -320,7 +325,8 @@ impl ColumnMapping {
         if at_us == NO_TIME_US {
             return Err(RowError(format!("{}: the event time is missing", event.names[event.time])));
         }
-        let (mut label, mut label_known_us) = (None, None);
+        let mut label = None;
+        let mut label_known_us = None;
         if let Some((column, label_type)) = self.label
             && let Some((_, text)) = text_in(column)
         {

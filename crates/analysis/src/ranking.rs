@@ -176,14 +176,16 @@ impl Cutoff {
 
 /// Returns the totals above, and at or above, each distinct score of the sorted events.
 fn cutoffs(events: Ranked<'_>) -> impl Iterator<Item = (Cutoff, Cutoff)> {
-    let (mut events, mut total) = (events.iter().peekable(), Cutoff::default());
+    let mut events = events.iter().peekable();
+    let mut total = Cutoff::default();
     std::iter::from_fn(move || {
         let above = total;
         total.score = events.peek()?.score;
         while let Some(event) = events.next_if(|event| event.score.to_bits() == total.score.to_bits()) {
-            let (count, money) = match event.is_fraud {
-                true => (&mut total.frauds, &mut total.fraud_money),
-                false => (&mut total.genuine, &mut total.genuine_money),
+            let (count, money) = if event.is_fraud {
+                (&mut total.frauds, &mut total.fraud_money)
+            } else {
+                (&mut total.genuine, &mut total.genuine_money)
             };
             *count += 1;
             *money += event.money;
@@ -211,7 +213,9 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
     // The other metrics treat the whole period as one day.
     let events = events.map_keys(|[_, rank, entity, money, last]| [ordered(0), rank, entity, money, last]);
     let events = Ranked { events: &events, day: 0 };
-    let (mut all, mut precision_sum, mut ordered_pairs) = (Cutoff::default(), 0.0, 0.0);
+    let mut all = Cutoff::default();
+    let mut precision_sum = 0.0;
+    let mut ordered_pairs = 0.0;
     for (above, cutoff) in cutoffs(events) {
         precision_sum += (cutoff.frauds - above.frauds) as f64 * cutoff.precision();
         ordered_pairs +=
@@ -239,7 +243,8 @@ pub(crate) fn measure(score: String, events: ScoredEvents, k: usize, period_days
 fn daily_precision(events: &Sorted<5>, days: BTreeMap<i32, usize>, k: usize) -> Vec<DailyPrecision> {
     let mut caught = FxHashSet::default();
     let measure_day = |(day, count): (i32, usize)| {
-        let (events, places) = (Ranked { events, day }, k.min(count) as u64);
+        let events = Ranked { events, day };
+        let places = k.min(count) as u64;
         let frauds =
             cutoffs(events).find(|(_, last)| last.flagged() >= places).map_or(0.0, |(above, last)| {
                 let share = (places - above.flagged()) as f64 / (last.flagged() - above.flagged()) as f64;
@@ -276,7 +281,8 @@ fn thresholds(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetri
 
 fn threshold_curve(events: Ranked<'_>, all: &Cutoff, days: f64) -> Vec<ThresholdMetrics> {
     let scored = || cutoffs(events).map(|(_, cutoff)| cutoff).filter(|cutoff| cutoff.score != UNSCORED);
-    let (has_few_scores, mut points) = (scored().nth(101).is_none(), Vec::<ThresholdMetrics>::new());
+    let has_few_scores = scored().nth(101).is_none();
+    let mut points = Vec::<ThresholdMetrics>::new();
     let mut remaining = scored().peekable();
     while let Some(cutoff) = remaining.next() {
         // Geometric steps give the most detail at high scores, where thresholds are set.
@@ -360,9 +366,10 @@ mod tests {
     #[test]
     fn the_threshold_curve_has_every_decision_score_but_is_bounded() {
         let curve = |count| {
-            run(&Vec::from_iter((0..count).map(|n: i32| (0, 1, n.into(), n >= 90))), 1).threshold_curve
+            run(&(0..count).map(|n: i32| (0, 1, n.into(), n >= 90)).collect::<Vec<_>>(), 1).threshold_curve
         };
-        let (few, many) = (curve(101), curve(500));
+        let few = curve(101);
+        let many = curve(500);
         assert!(few.iter().map(|point| point.flagged).eq(1..=101));
         assert_eq!((few[21].threshold, few[21].precision, few[21].recall), (79.0, 0.5, Some(1.0)));
         assert!((50..100).contains(&many.len()), "{}", many.len());

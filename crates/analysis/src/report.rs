@@ -41,7 +41,8 @@ pub fn run(
     let policies = policies_with_decisions(policies, pack)?;
     ranking.check(&policies)?;
     for policy in policies {
-        let (labels, scores) = (snapshot.labels(policy, progress)?, Scores::new(ranking, &snapshot.scratch));
+        let labels = snapshot.labels(policy, progress)?;
+        let scores = Scores::new(ranking, &snapshot.scratch);
         let (all, historical, versions, shadows) = Default::default();
         reports.push((policy, Report { labels, imported: 0, all, scores, historical, versions, shadows }));
     }
@@ -86,9 +87,10 @@ impl Report {
             let all = snapshot.policies(&policy.id.pack, decision.ruleset)?;
             all.into_iter().find(|historical| historical.id.name == policy.id.name)
         };
-        let original = match decision.ruleset == policy.id.ruleset {
-            true => Some(policy),
-            false => self.historical.entry(decision.ruleset).or_insert_with(compile).as_ref(),
+        let original = if decision.ruleset == policy.id.ruleset {
+            Some(policy)
+        } else {
+            self.historical.entry(decision.ruleset).or_insert_with(compile).as_ref()
         };
         let decoded = original.and_then(|policy| {
             let observations = Observations::decode(&policy.logic.program, &decision.observations).ok()?;
@@ -157,7 +159,8 @@ impl Report {
         idle.retain(|rule| self.all.rule(rule).last_fraud_us < since_us);
         let untested = self.untested_rules(snapshot, policy, idle.clone());
         idle.retain(|rule| !untested.contains(rule));
-        let (mut versions, mut shadows) = (Vec::from_iter(&self.versions), Vec::from_iter(&self.shadows));
+        let mut versions = Vec::from_iter(&self.versions);
+        let mut shadows = Vec::from_iter(&self.shadows);
         versions.sort_by_key(|(_, version)| version.times_us);
         shadows.sort_by_key(|(_, shadow)| shadow.before.times_us);
         let versions = versions.iter().map(|(ruleset, version)| VersionPerformance {
@@ -202,7 +205,8 @@ fn review_stats(
     labels: &Labels,
     progress: &mut dyn Progress,
 ) -> ReviewQueueStats {
-    let (mut states, mut oldest_us) = ([0_u64; reviews::STATES.len()], i64::MAX);
+    let mut states = [0_u64; reviews::STATES.len()];
+    let mut oldest_us = i64::MAX;
     let mut reviewers: BTreeMap<String, Reviewer> = BTreeMap::new();
     for row in snapshot.rows(snapshot.tables.table_id(TollgateReviews::ID)) {
         progress.pace();
@@ -215,8 +219,8 @@ fn review_stats(
             oldest_us = oldest_us.min(review.at());
             continue;
         };
-        let (reviewer, is_fraud) =
-            (reviewers.entry(name.into()).or_default(), policy.event.is_fraud(review.verdict()));
+        let reviewer = reviewers.entry(name.into()).or_default();
+        let is_fraud = policy.event.is_fraud(review.verdict());
         reviewer.closed += 1;
         reviewer.frauds += u64::from(is_fraud);
         let agreements = labels.all(review.id()).map(|label| policy.event.is_fraud(Some(&label)) == is_fraud);

@@ -70,7 +70,8 @@ impl Scores {
         evaluation: &Evaluation<'_>,
         observed: Option<Observed<'_>>,
     ) {
-        let (unscored, mut has_model) = (sample.unscored(), false);
+        let unscored = sample.unscored();
+        let mut has_model = false;
         let mut push = |name: &str, score: Option<f64>| {
             let event = ScoredEvent { score: score.unwrap_or(UNSCORED), ..unscored };
             match self.events.get_mut(name) {

@@ -115,11 +115,14 @@ impl<const N: usize> Sorter<N> {
     /// arbitrary one is retained.
     pub(crate) fn insert(&mut self, key: [u64; N], parts: &[&[u8]]) {
         let Buffer { entries, values } = &mut self.buffer;
-        let (length, mut offset) = (parts.iter().map(|part| part.len()).sum::<usize>(), None);
+        let length = parts.iter().map(|part| part.len()).sum::<usize>();
+        let mut offset = None;
         if length > 0 {
             values.extend((length as u32).to_le_bytes());
             offset = NonZeroUsize::new(values.len());
-            parts.iter().for_each(|part| values.extend_from_slice(part));
+            for part in parts.iter() {
+                values.extend_from_slice(part);
+            }
         }
         entries.push((key, offset));
         self.inserts += 1;
@@ -204,11 +207,15 @@ impl<const N: usize> Sorted<N> {
     /// Replaces every key and sorts the entries again.
     pub(crate) fn map_keys(mut self, map: impl Fn([u64; N]) -> [u64; N]) -> Sorted<N> {
         if self.view.is_none() {
-            self.sorter.buffer.entries.iter_mut().for_each(|(key, _)| *key = map(*key));
+            for (key, _) in self.sorter.buffer.entries.iter_mut() {
+                *key = map(*key);
+            }
             return self.sorter.finish();
         }
         let mut sorter = Sorter::new(&self.sorter.scratch);
-        self.iter().for_each(|(key, value)| sorter.insert(map(key), &[&value]));
+        for (key, value) in self.iter() {
+            sorter.insert(map(key), &[&value]);
+        }
         sorter.finish()
     }
 }

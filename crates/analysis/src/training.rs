@@ -46,11 +46,12 @@ impl<'p> TrainingSet<'p> {
         let Policy { id, event, logic, sources, .. } = policy;
         let features = logic.features.iter().map(|it| (it.name.as_str(), it.kind.column_type()));
         let models = logic.program.code().models.iter().map(|model| (&*model.name, Type::Float));
-        let computed = Vec::from_iter(features.chain(models));
+        let computed: Vec<_> = features.chain(models).collect();
         if computed.is_empty() {
             return Err(Abort::user(format!("{} has no features; add a [features] section", id.full_name)));
         }
-        let (mut values, mut columns) = (Vec::new(), Vec::<(&str, Type)>::new());
+        let mut values = Vec::new();
+        let mut columns = Vec::<(&str, Type)>::new();
         let keys = sources.entities.iter().map(|entity| entity.value);
         for value in event.id.into_iter().chain([event.time]).chain(keys).chain(event.money) {
             let name = event.names[value].as_str();
@@ -66,14 +67,16 @@ impl<'p> TrainingSet<'p> {
         }
         // Training libraries do not accept decimals. An ID must remain exact.
         let ids = usize::from(values.first() == event.id.as_ref());
-        columns[ids..].iter_mut().filter(|it| it.1 == Type::Decimal).for_each(|it| it.1 = Type::Float);
+        for it in columns[ids..].iter_mut().filter(|it| it.1 == Type::Decimal) {
+            it.1 = Type::Float;
+        }
         columns.extend(LABEL_COLUMNS);
         Ok(TrainingSet { policy, columns, values })
     }
 
     /// Returns the key-value metadata of the file.
     pub fn metadata(&self, warnings: &[String]) -> [(&'static str, String); 4] {
-        let features = Vec::from_iter(self.policy.logic.features.iter().map(|it| it.name.as_str()));
+        let features: Vec<_> = self.policy.logic.features.iter().map(|it| it.name.as_str()).collect();
         [
             ("tollgate.features", serde_json::json!(features).to_string()),
             ("tollgate.policy", self.policy.id.full_name.clone()),
@@ -153,7 +156,9 @@ impl HistoryExport<'_> {
         })?;
         let label_times = label_times.finish();
         let recorded_us = |id: &[u8]| Some(signed(label_times.with_prefix(&id_key(id, 0)[..2]).last()?.0[2]));
-        let (mut row, mut complete_us, mut incomplete) = (Vec::new(), None, 0_u64);
+        let mut row = Vec::new();
+        let mut complete_us = None;
+        let mut incomplete = 0_u64;
         let mut export = |&Replayed { id, decision, label, observations, .. }: &Replayed<'_>| {
             let is_complete =
                 decision.at_us >= *complete_us.get_or_insert_with(|| self.complete_us(decision.at_us));
@@ -170,12 +175,14 @@ impl HistoryExport<'_> {
                 Some(it) => it.known_us.or(Some(it.recorded_us).filter(|it| *it != LabelRecord::LOADED_US)),
                 None => label.and_then(|_| recorded_us(id)),
             };
-            let (observations, label) = (stored.as_ref().unwrap_or(observations), label.zip(Some(known_us)));
+            let observations = stored.as_ref().unwrap_or(observations);
+            let label = label.zip(Some(known_us));
             set.fill(&mut row, &decision.event, decision.at_us, observations, label)?;
             sink(&row)
         };
         // Earlier events are evaluated too, because features can depend on their side effects.
-        let (pack, period) = (&policy.id.pack, i64::MIN..period.end);
+        let pack = &policy.id.pack;
+        let period = i64::MIN..period.end;
         let backtest = Backtest {
             pack,
             active,

@@ -35,19 +35,23 @@ pub(crate) fn undecided_rows(
         Value::Timestamp(at_us) => Some(event_fingerprint(policy, at_us, &column_value(table, row, key))),
         _ => None,
     };
-    let (has_strings, mut digest) =
-        (table.columns[key].column_type.fixed_width().is_none(), EventDigest::default());
+    let has_strings = table.columns[key].column_type.fixed_width().is_none();
+    let mut digest = EventDigest::default();
     snapshot.visit(id, has_strings, progress, |row| {
-        fingerprint_of(row).into_iter().for_each(|mark| digest.add(mark));
+        for mark in fingerprint_of(row) {
+            digest.add(mark);
+        }
         Ok(())
     })?;
-    let (mut events, mut undecided) = (Sorter::new(&snapshot.scratch), Sorter::new(&snapshot.scratch));
+    let mut events = Sorter::new(&snapshot.scratch);
+    let mut undecided = Sorter::new(&snapshot.scratch);
     if chronology.digests.get(&policy.event.table) == Some(&digest) {
         return Ok(undecided.finish());
     }
     for decision in chronology.decisions() {
         progress.step()?;
-        let (policy, header) = (policies[decision.policy()], DecisionHeader::read(decision.bytes())?);
+        let policy = policies[decision.policy()];
+        let header = DecisionHeader::read(decision.bytes())?;
         let (at_us, hash) =
             event_fingerprint(policy, header.at_us, &header.value_at(&policy.event, policy.home())?);
         events.insert([ordered(at_us), hash, DECISION, events.inserts()], &[&decision.id()]);
@@ -61,7 +65,8 @@ pub(crate) fn undecided_rows(
         events.insert([ordered(at_us), hash, ROW, !index], &[own.as_slice().as_flattened()]);
     }
     let events = events.finish();
-    let (mut events, mut group) = (events.iter().peekable(), Vec::new());
+    let mut events = events.iter().peekable();
+    let mut group = Vec::new();
     while let Some(&(first, _)) = events.peek() {
         progress.advance(0)?;
         group.clear();
@@ -71,11 +76,13 @@ pub(crate) fn undecided_rows(
             continue;
         }
         // Event IDs identify the decided rows. Without IDs, the newest rows are assumed to be decided.
-        let (ids, mut left) = (FxHashSet::from_iter(decisions.iter().map(|(_, id)| id)), decisions.len());
+        let ids = FxHashSet::from_iter(decisions.iter().map(|(_, id)| id));
+        let mut left = decisions.len();
         for (key, id) in rows {
-            match left > 0 && (id.is_empty() || ids.contains(id)) {
-                true => left -= 1,
-                false => undecided.insert([!key[3]], &[]),
+            if left > 0 && (id.is_empty() || ids.contains(id)) {
+                left -= 1
+            } else {
+                undecided.insert([!key[3]], &[])
             }
         }
     }

@@ -82,7 +82,8 @@ fn authorize(
 
 /// Masks personal values, or audits that the caller has read them.
 fn mask<'a>(context: &HttpContext, caller: &Caller, cases: impl IntoIterator<Item = &'a mut CaseSummary>) {
-    let (registry, mut by_queue) = (context.router.registry(), BTreeMap::new());
+    let registry = context.router.registry();
+    let mut by_queue = BTreeMap::new();
     let may_read = caller.privileges().has(Permission::Personal);
     for case in cases {
         let personal = *by_queue.entry(case.queue.clone()).or_insert_with(|| {
@@ -329,7 +330,8 @@ async fn close(
     record: Option<Extension<ChangeRecord>>,
     JsonBody(request): JsonBody<VerdictRequest>,
 ) -> Result<Json<VerdictResults>, ApiError> {
-    let (author, verdict) = (required_author(&caller, request.author)?, request.verdict.trim().to_string());
+    let author = required_author(&caller, request.author)?;
+    let verdict = request.verdict.trim().to_string();
     if !(1..=CASES_MAX.into()).contains(&request.cases.len()) {
         return Err(ApiError::parameter("cases", format!("must have 1 to {CASES_MAX} items")));
     }
@@ -344,7 +346,9 @@ async fn close(
         let mut results = Vec::new();
         for VerdictTarget { id, revision, review } in request.cases {
             caller.check_revoked()?;
-            let (verdict, note, author) = (verdict.clone(), request.note.clone(), author.clone());
+            let verdict = verdict.clone();
+            let note = request.note.clone();
+            let author = author.clone();
             let call = CaseClose { id: id.clone(), revision: revision.into(), review, verdict, note, author };
             let effect = system::call_on_executor(&context.router, None, call).await.map_err(ApiError::from);
             results.push(match effect.and_then(|effect| effect.ok_or_else(|| unknown_case(&id))) {

@@ -107,7 +107,8 @@ async fn run_holding_call<C: SystemCall<Answer = HolderStatement>>(
     holding: Holding,
     call: impl FnOnce(Holding) -> C,
 ) -> Result<Json<HolderStatement>, ApiError> {
-    let (pack, ledger) = (holding.pack.clone(), &holding.ledger);
+    let pack = holding.pack.clone();
+    let ledger = &holding.ledger;
     if masking::has_personal_holders(node.router.registry().mask_context(), &pack, ledger) {
         require_personal(caller, "look up", &format!("a holder of {pack}.{ledger}"))?;
     }
@@ -220,8 +221,10 @@ async fn add_entry(
     JsonBody(entry): JsonBody<NewLedgerEntry>,
 ) -> Result<Json<HolderStatement>, ApiError> {
     let idempotency_key = procedures::identity(&headers)?.map(|key| key.escape_ascii().to_string());
-    let (points, duration_us) = (entry.points.map_or(1, u32::from), entry.lasts.map(|lasts| lasts.0));
-    let (reason, author) = (entry.reason, author_of(&caller, entry.author));
+    let points = entry.points.map_or(1, u32::from);
+    let duration_us = entry.lasts.map(|lasts| lasts.0);
+    let reason = entry.reason;
+    let author = author_of(&caller, entry.author);
     let call =
         |holding| LedgerGive { holding, points, lasts_us: duration_us, reason, author, idempotency_key };
     run_holding_call(node, &caller, holding, call).await
@@ -443,15 +446,19 @@ async fn label(
             format!("removing the label of {id} takes no time; to change it at that time, send a new label");
         return Err(ApiError::parameter("labels", reason));
     }
-    let (mut unknown, mut ambiguous) = (Vec::new(), Vec::new());
+    let mut unknown = Vec::new();
+    let mut ambiguous = Vec::new();
     for labels in request.labels.chunks(LABEL_BATCH_SIZE) {
         caller.check_revoked()?;
-        let labels = Vec::from_iter(labels.iter().map(|LabelEntry(id, label, known_at, key)| EventLabel {
-            known_us: known_at.as_ref().map(|time| time.0),
-            delay_us: request.delay.as_ref().map(|delay| delay.0),
-            key: key.clone(),
-            ..EventLabel::new(id, label.as_deref())
-        }));
+        let labels: Vec<_> = labels
+            .iter()
+            .map(|LabelEntry(id, label, known_at, key)| EventLabel {
+                known_us: known_at.as_ref().map(|time| time.0),
+                delay_us: request.delay.as_ref().map(|delay| delay.0),
+                key: key.clone(),
+                ..EventLabel::new(id, label.as_deref())
+            })
+            .collect();
         let call = Label { policy: policy.clone(), column: request.column.clone(), labels };
         let report = system::call(&context.router, None, call).await?;
         unknown.extend(report.unknown);
@@ -495,7 +502,8 @@ async fn reviews(
     Path(policy): Path<PolicyName>,
     QueryParams(page): QueryParams<Page>,
 ) -> Result<Json<ReviewPage>, ApiError> {
-    let (state, after_us) = (page.state.unwrap_or(ReviewState::Open), page.after.map_or(0, |after| after.0));
+    let state = page.state.unwrap_or(ReviewState::Open);
+    let after_us = page.after.map_or(0, |after| after.0);
     run_review_call(node, &caller, ReviewsList { policy, state, after_us }).await
 }
 
@@ -572,8 +580,10 @@ async fn links(
     if !matches!(depth, None | Some(1 | 2)) || entity == via || via.contains(',') {
         return Err(ApiError::malformed("`depth` must be 1 or 2, and `via` must name one other entity"));
     }
-    let (depth, policy) = (Some(2 * depth.unwrap_or(2)), Some(format!("{}.{}", policy.pack, policy.policy)));
-    let (types, follow_hubs) = (Some(via), Some(true));
+    let depth = Some(2 * depth.unwrap_or(2));
+    let policy = Some(format!("{}.{}", policy.pack, policy.policy));
+    let types = Some(via);
+    let follow_hubs = Some(true);
     let filter = LinkFilter { entity_type: entity, key, depth, types, policy, follow_hubs };
     Ok(Json(search(&node, &caller, filter).await?.into()))
 }

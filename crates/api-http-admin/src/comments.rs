@@ -83,8 +83,8 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
 ) -> Result<Json<CommentThread>, ApiError> {
     let subject = subject_of(context, caller, query)?;
     let thread = system::call_on_executor(&context.router, None, call(subject.clone())).await?;
-    let (mut thread, registry) =
-        (thread.ok_or_else(|| unknown_case(&subject.key))?, context.router.registry());
+    let mut thread = thread.ok_or_else(|| unknown_case(&subject.key))?;
+    let registry = context.router.registry();
     let is_related = |policy: &Policy| match &subject.entity {
         Some(entity) => policy.sources.entities.iter().any(|path| path.name == *entity),
         None => thread.pack.as_ref() == Some(&policy.id.pack),
@@ -98,7 +98,9 @@ async fn run<C: SystemCall<Answer = Option<CommentThread>>>(
         if caller.privileges().has(Permission::Personal) {
             caller.audit_personal_read("comments");
         } else {
-            thread.comments.iter_mut().filter(|it| !it.public).for_each(|it| it.text = STARS.into());
+            for it in thread.comments.iter_mut().filter(|it| !it.public) {
+                it.text = STARS.into();
+            }
         }
     }
     Ok(Json(thread))
@@ -150,7 +152,8 @@ async fn add(
     QueryParams(query): QueryParams<ThreadQuery>,
     JsonBody(comment): JsonBody<NewComment>,
 ) -> Result<Json<CommentThread>, ApiError> {
-    let (author, text) = (required_author(&caller, comment.author)?, comment.text.trim().to_string());
+    let author = required_author(&caller, comment.author)?;
+    let text = comment.text.trim().to_string();
     if !(1..=TEXT_BYTES_MAX).contains(&text.len()) {
         return Err(ApiError::parameter("text", format!("must be 1 to {TEXT_BYTES_MAX} bytes long")));
     }

@@ -183,8 +183,8 @@ async fn historical_policy(
     registry: &Registry,
     decision: StoredDecision<'static>,
 ) -> Result<Arc<Policy>, ApiError> {
-    let (version, current_catalog) =
-        ((decision.pack.to_string(), decision.ruleset), registry.catalog().clone());
+    let version = (decision.pack.to_string(), decision.ruleset);
+    let current_catalog = registry.catalog().clone();
     let policy = historical_packs::compile(&context.router, version, move |pack| {
         pack.into_policy_of(&decision, &current_catalog)
     });
@@ -304,7 +304,8 @@ fn compiled_procedure_totals(context: &HttpContext, registry: &Registry) -> Vec<
     let counters = context.board.counters();
     let entries =
         registry.procedures().iter().zip(&counters.procedures).filter_map(|(registered, counted)| {
-            let (policy, mut outcomes) = (registered.evaluated_policy.as_ref()?, counted.outcomes);
+            let policy = registered.evaluated_policy.as_ref()?;
+            let mut outcomes = counted.outcomes;
             outcomes[Outcome::None as usize] = 0;
             let hits = counted.rules.as_deref().copied().unwrap_or_default();
             outcomes.iter().any(|count| *count > 0).then(|| totals(policy, outcomes, hits.into_iter()))

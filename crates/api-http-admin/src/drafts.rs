@@ -126,9 +126,10 @@ impl<'a> Drafts<'a> {
     }
 
     async fn base_files(&self, base: Ruleset) -> Result<Files, ApiError> {
-        match base == self.active {
-            true => Ok(files_of(&self.pack)),
-            false => Ok(files_of(&version(&self.context.rules, &self.pack, base).await?)),
+        if base == self.active {
+            Ok(files_of(&self.pack))
+        } else {
+            Ok(files_of(&version(&self.context.rules, &self.pack, base).await?))
         }
     }
 
@@ -156,7 +157,8 @@ impl<'a> Drafts<'a> {
         files: Files,
     ) -> Result<Json<PackDraft>, ApiError> {
         check_size(&files)?;
-        let (before, router) = (self.base_files(base).await?, &self.context.router);
+        let before = self.base_files(base).await?;
+        let router = &self.context.router;
         let changed = before.keys().chain(files.keys()).filter(|name| before.get(*name) != files.get(*name));
         let changes: Changes = changed.map(|name| (name.clone(), files.get(name).cloned())).collect();
         let mut draft = Draft {
@@ -175,8 +177,8 @@ impl<'a> Drafts<'a> {
         let written = system::call(router, Some(0), DraftWrite { draft: draft.clone() }).await?;
         draft.revision = written.ok_or_else(|| draft_changed(name))?;
         // An uploaded model would otherwise expire before the draft. A missing one is a validation error.
-        let models =
-            Vec::from_iter(changes.values().flatten().filter_map(|it| model_store::referenced_hash(it)));
+        let models: Vec<_> =
+            changes.values().flatten().filter_map(|it| model_store::referenced_hash(it)).collect();
         for hash in models.into_iter().take(limits::PACK_MODEL_REFERENCES_MAX) {
             let _ = system::call(router, Some(0), ModelRetain { sha256: hash.to_string() }).await;
         }
@@ -354,7 +356,8 @@ async fn rebase(
 ) -> Result<Json<PackDraft>, ApiError> {
     let drafts = Drafts::of(&context, &path.pack).await?;
     let (draft, files) = drafts.read(&path.name).await?;
-    let (base, active) = (drafts.base_files(Ruleset(draft.base)).await?, files_of(&drafts.pack));
+    let base = drafts.base_files(Ruleset(draft.base)).await?;
+    let active = files_of(&drafts.pack);
     let merged = analyze(move || merge(&base, &files, &active, prefer)).await?.map_err(|conflicts| {
         let text = format!(
             "the draft and the active version change the same lines of {:.500}; set `prefer` to draft or \

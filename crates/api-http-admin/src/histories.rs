@@ -101,7 +101,8 @@ async fn show(
     };
     let matches =
         |filter: &Option<String>, name: &String| filter.as_ref().is_none_or(|filter| filter == name);
-    let (registry, mut histories) = (context.router.registry(), Vec::new());
+    let registry = context.router.registry();
+    let mut histories = Vec::new();
     let mut token_check = Ok(());
     let policies = registry.policies().iter().filter(|policy| policy.trigger.schedule.is_none());
     for policy in policies.filter(|policy| {
@@ -154,8 +155,10 @@ async fn read(
     Page { before_us, limit, outcomes }: Page,
 ) -> Result<Option<EntityHistory>, ApiError> {
     let Some(value) = policy.key(entity, key) else { return Ok(None) };
-    let (path, limit) = (&policy.sources.entities[entity], limit as u32);
-    let (entity, key) = (path.name.clone(), key.to_string());
+    let path = &policy.sources.entities[entity];
+    let limit = limit as u32;
+    let entity = path.name.clone();
+    let key = key.to_string();
     let call = EntityRead { policy: policy.into(), entity, key, before_us, limit, outcomes };
     if path.is_home {
         return Ok(Some(
@@ -178,7 +181,9 @@ async fn read(
 }
 
 fn merge(mut merged: EntityHistory, other: EntityHistory) -> EntityHistory {
-    merged.balances.iter_mut().zip(&other.balances).for_each(|(sum, part)| sum.points += part.points);
+    for (sum, part) in merged.balances.iter_mut().zip(&other.balances) {
+        sum.points += part.points;
+    }
     merged.events.extend(other.events);
     EntityHistory {
         row: merged.row.or(other.row),

@@ -127,9 +127,11 @@ async fn backtest(
     // The candidate rules can read any column.
     caller.audit_personal_read(format_args!("a backtest of {}", pack.name));
     let period = period(request.since, request.until);
-    let (node, runtime) = (context.clone(), tokio::runtime::Handle::current());
+    let node = context.clone();
+    let runtime = tokio::runtime::Handle::current();
     stream_job(&context, &lock, caller, format, move |job| {
-        let (baseline, ranking) = (request.baseline, request.ranking);
+        let baseline = request.baseline;
+        let ranking = request.ranking;
         let (result, changes) =
             job.backtest(&pack, request.reinstate, period, ranking, baseline, request.store_changes)?;
         Ok(BacktestResult {
@@ -334,9 +336,10 @@ fn start_job<T: Send + 'static>(
 }
 
 fn job_failed(error: &anyhow::Error) -> ApiError {
-    match tollgate_services::rules::jobs::is_disk_error(error) {
-        true => ApiError::unavailable("unavailable", format!("{error:#}")),
-        false => ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}")),
+    if tollgate_services::rules::jobs::is_disk_error(error) {
+        ApiError::unavailable("unavailable", format!("{error:#}"))
+    } else {
+        ApiError::new(StatusCode::UNPROCESSABLE_ENTITY, "job_failed", format!("{error:#}"))
     }
 }
 

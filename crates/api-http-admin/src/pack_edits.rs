@@ -76,7 +76,8 @@ async fn handle(
     if policy.is_none() && !edits.is_empty() {
         return Err(ApiError::parameter("policy", "specify the policy to edit"));
     }
-    let (registry, active) = (context.router.registry(), deployed_pack(&context, &name)?);
+    let registry = context.router.registry();
+    let active = deployed_pack(&context, &name)?;
     let files = files.unwrap_or_else(|| files_of(&active));
     check_size(&files)?;
     let _models = models::load(&context.router, &candidate(active.name.clone(), files.clone())?).await?;

@@ -425,7 +425,8 @@ async fn deploy(
     };
     deployment.skips_tests = request.skip_tests;
     if let Some(bases) = request.bases {
-        let (bases, author) = (parse_bases(&bases)?, deployment.author.clone());
+        let bases = parse_bases(&bases)?;
+        let author = deployment.author.clone();
         deployment.working_copy = Some(WorkingCopy { bases, force: request.force, author });
     }
     let receipt = deployment.deploy(&context.rules, candidate(name.clone(), request.files)?).await?;
@@ -481,8 +482,8 @@ async fn check(
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PackCandidate>,
 ) -> Result<Json<PackCheck>, ApiError> {
-    let (registry, pack) =
-        (context.router.registry(), candidate(deployed_pack(&context, &name)?.name, request.files)?);
+    let registry = context.router.registry();
+    let pack = candidate(deployed_pack(&context, &name)?.name, request.files)?;
     let _models = models::load(&context.router, &pack).await?;
     Ok(Json(analyze(move || check_files(&registry, &pack).0).await?))
 }
@@ -535,7 +536,8 @@ async fn diff(
     Path(name): Path<String>,
     JsonBody(request): JsonBody<PackComparison>,
 ) -> Result<Json<PackDiff>, ApiError> {
-    let (before, after) = (deployed_or_proposed(&context, &name).await?, candidate(name, request.files)?);
+    let before = deployed_or_proposed(&context, &name).await?;
+    let after = candidate(name, request.files)?;
     let before = select_version(&context, &before, "against", request.against).await?;
     let differences = analyze(move || tollgate_rules::deploy::diff::between(&before, &after)).await?;
     Ok(Json(PackDiff { differences }))
@@ -586,7 +588,8 @@ async fn shadow(
     headers: HeaderMap,
     JsonBody(request): JsonBody<PackCandidate>,
 ) -> Result<Json<ShadowResult>, ApiError> {
-    let (name, stops_shadow) = (deployed_pack(&context, &name)?.name, request.files.is_empty());
+    let name = deployed_pack(&context, &name)?.name;
+    let stops_shadow = request.files.is_empty();
     let receipt = deploy_request((&context, &name), &caller, &headers, request.author, request.note)
         .await?
         .shadow(&context.rules, candidate(name.clone(), request.files)?)

@@ -28,7 +28,8 @@ pub async fn serve(listener: &TcpListener, tls: Option<Arc<ServerTls>>, progress
         };
         match accepted {
             Ok((stream, _)) if connections.len() < limits::RECOVERING_CONNECTIONS_MAX => {
-                let (tls, service) = (tls.clone(), service.clone());
+                let tls = tls.clone();
+                let service = service.clone();
                 connections.spawn(async move {
                     let stream = match tls {
                         Some(tls) => tls.accept(stream).await.ok()?,

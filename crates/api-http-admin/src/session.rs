@@ -248,7 +248,8 @@ async fn finish_sign_on(
     headers: HeaderMap,
     QueryParams(Callback { code, state }): QueryParams<Callback>,
 ) -> Result<Response, ApiError> {
-    let (security, provider) = (&context.security, provider(&context)?);
+    let security = &context.security;
+    let provider = provider(&context)?;
     let pending = access::cookie(&headers, SIGN_ON_COOKIE).and_then(|cookie| cookie.split_once('.'));
     let (Some((secret, next)), Some(code), Some(state)) = (pending, code, state) else {
         let reason = "the identity provider rejected the login, or the login was not started in this browser; log \

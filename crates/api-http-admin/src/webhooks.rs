@@ -206,7 +206,8 @@ async fn create(
     if !(1..=64).contains(&name.len()) || !name.bytes().all(is_allowed) {
         return Err(ApiError::parameter("name", "name must have 1 to 64 ASCII letters, digits, '-' or '_'"));
     }
-    let (events, secret) = (events.or(Some(EventType::ALL.into())), Some(new_secret()));
+    let events = events.or(Some(EventType::ALL.into()));
+    let secret = Some(new_secret());
     let call = WebhookSave { name, is_new: true, url: Some(url), events, secret, ..WebhookSave::default() };
     Ok(with_secret(save(&context, &caller, "created", call).await?))
 }

@@ -107,7 +107,8 @@ pub(crate) async fn identify(
     headers: &HeaderMap,
     identity: &ClientIdentity,
 ) -> Result<Option<Caller>, ApiError> {
-    let (security, proxy) = (&context.security, &context.config.security.proxy);
+    let security = &context.security;
+    let proxy = &context.config.security.proxy;
     let origin = origin(context, headers, identity);
     let caller = if !proxy.user_header.is_empty() && headers.contains_key(&proxy.user_header) {
         // A repeated header may include a value that the client supplied and the proxy did not verify.

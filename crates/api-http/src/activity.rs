@@ -88,7 +88,8 @@ async fn show(
     QueryParams(params): QueryParams<ActivityParams>,
 ) -> Result<Json<Activity>, ApiError> {
     budget::offload_handler().await;
-    let (registry, name) = (context.router.registry(), &params.policy);
+    let registry = context.router.registry();
+    let name = &params.policy;
     let found = (registry.policies().iter())
         .filter(|policy| [&policy.id.name, &policy.id.full_name].contains(&name))
         .find_map(|policy| Some((policy, activity::reader_of(registry.mask_context(), policy)?)));
@@ -119,10 +120,13 @@ async fn count(
     interval_us: i64,
 ) -> Result<Activity, ApiError> {
     let mut cursors = vec![range.end; usize::from(context.router.ring().partitions())];
-    let (mut pending, mut totals) = (Vec::<SecondTotal>::new(), BTreeMap::<_, (u64, i64)>::new());
-    let (mut from_us, mut rows) = (range.end, 0);
+    let mut pending = Vec::<SecondTotal>::new();
+    let mut totals = BTreeMap::<_, (u64, i64)>::new();
+    let mut from_us = range.end;
+    let mut rows = 0;
     while from_us > range.start && (from_us == range.end || rows < ROWS_MAX && totals.len() < TOTALS_MAX) {
-        let (mut calls, mut handles) = (SystemCalls::new(&context.router), Vec::new());
+        let mut calls = SystemCalls::new(&context.router);
+        let mut handles = Vec::new();
         // Partitions that are ahead wait, which bounds `pending`.
         let target_us = range.start.max((from_us - 1).div_euclid(SECOND_US) * SECOND_US);
         for (partition, &before_us) in cursors.iter().enumerate().filter(|(_, at_us)| **at_us > target_us) {

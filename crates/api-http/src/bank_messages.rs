@@ -47,7 +47,8 @@ pub(crate) async fn decide(
         let fallback = decide::fallback_response(policy, event, clock::wall_us(), PAST_DEADLINE);
         rows.push((policy.clone(), fallback.map_err(AdmissionError::from)?));
     }
-    let (procedure, mut calls) = (context.router.admit_id(procedure)?, Vec::new());
+    let procedure = context.router.admit_id(procedure)?;
+    let mut calls = Vec::new();
     let time_left =
         || deadline.map_or(Duration::MAX, |deadline| deadline.saturating_duration_since(clock::now()));
     for parameters in events {

@@ -65,7 +65,9 @@ async fn read_frames(body: &mut Body) -> Result<Vec<u8>, ApiError> {
 /// takes about a hundred times its length, while long strings are only copied.
 pub fn decoded_bytes(body: &[u8]) -> usize {
     const VALUE_BYTES: usize = size_of::<serde_json::Value>();
-    let (mut bytes, mut in_string, mut is_escaped) = (5 * body.len(), false, false);
+    let mut bytes = 5 * body.len();
+    let mut in_string = false;
+    let mut is_escaped = false;
     for byte in body {
         match byte {
             _ if is_escaped => is_escaped = false,

@@ -51,7 +51,8 @@ impl Budget {
         disconnect: Disconnect,
         is_read_only: bool,
     ) -> Budget {
-        let (request, response) = (pool.unauthenticated_reservation(), pool.unauthenticated_reservation());
+        let request = pool.unauthenticated_reservation();
+        let response = pool.unauthenticated_reservation();
         Budget { pool: pool.clone(), slot, disconnect, request, response, is_read_only, is_offloaded: false }
     }
 

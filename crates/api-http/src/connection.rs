@@ -102,27 +102,28 @@ async fn connection(client: Client, service: Arc<Service>) -> io::Result<()> {
     let slot = Arc::new(slot);
     let disconnect = Disconnect::of(&stream);
     let guarded = GuardedStream::new(stream, slot.clone(), service.memory_pool.clone());
-    let (service, identity) = (&*service, &identity);
+    let service = &*service;
+    let identity = &identity;
     let service = service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
         if let Some(channel) = &channel {
             request.extensions_mut().insert(channel.clone());
         }
-        let (in_flight, is_operator_slot) = (slot.begin_request(), slot.is_reserved());
+        let in_flight = slot.begin_request();
+        let is_operator_slot = slot.is_reserved();
         let route = service.handlers.routes.find(request.method(), request.uri().path());
         let is_allowed = !is_operator_slot || route.properties.is_for_operators;
         let budget = Budget::new(&service.memory_pool, slot.clone(), disconnect, request.method().is_safe());
         async move {
             let relayed = is_relayed.then(|| relay::client_identity(request.headers())).flatten();
-            let mut response = match is_allowed {
-                true => {
-                    let handler = pin!(service.handle(
-                        &route,
-                        request.map(Body::new),
-                        relayed.as_ref().unwrap_or(identity)
-                    ));
-                    budget.scope(handler).await
-                }
-                false => ApiError::unavailable("busy", TOO_MANY_CONNECTIONS).into_response(),
+            let mut response = if is_allowed {
+                let handler = pin!(service.handle(
+                    &route,
+                    request.map(Body::new),
+                    relayed.as_ref().unwrap_or(identity)
+                ));
+                budget.scope(handler).await
+            } else {
+                ApiError::unavailable("busy", TOO_MANY_CONNECTIONS).into_response()
             };
             if is_operator_slot {
                 response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -241,7 +242,9 @@ impl AsyncRead for GuardedStream {
         }
         let called_us = self.slot.last_call_us();
         if called_us != self.last_request_us {
-            (self.last_request_us, self.header_started, self.header_deadline) = (called_us, false, None);
+            self.last_request_us = called_us;
+            self.header_started = false;
+            self.header_deadline = None;
         }
         match outcome {
             Poll::Ready(_) => self.header_started |= buffer.filled().len() > before,

@@ -170,7 +170,8 @@ mod tests {
 
     #[test]
     fn shell_is_small_and_preloaded() {
-        let (mut loaded, mut pending) = (BTreeSet::new(), vec!["main.js".to_string()]);
+        let mut loaded = BTreeSet::new();
+        let mut pending = vec!["main.js".to_string()];
         while let Some(path) = pending.pop() {
             let (path, text) = FILES.iter().find(|(name, _)| *name == path).unwrap();
             if loaded.insert(*path) {

@@ -183,12 +183,13 @@ impl From<AdmissionError> for ApiError {
         let text = error.to_string();
         match error {
             AdmissionError::UnknownProcedure { name, hint } => {
-                let text = match name.starts_with('@') {
-                    true => format!(
+                let text = if name.starts_with('@') {
+                    format!(
                         "cannot call system procedure {name} at this endpoint; use \
                          /api/1.0/?Procedure={name}"
-                    ),
-                    false => format!("unknown procedure {name}{hint}"),
+                    )
+                } else {
+                    format!("unknown procedure {name}{hint}")
                 };
                 ApiError::new(StatusCode::NOT_FOUND, "unknown_procedure", text)
             }

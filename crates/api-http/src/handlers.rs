@@ -86,7 +86,8 @@ impl Handlers {
         headers: &HeaderMap,
         identity: &ClientIdentity,
     ) -> Result<Caller, ApiError> {
-        let (security, origin) = (&self.context.security, access::origin(&self.context, headers, identity));
+        let security = &self.context.security;
+        let origin = access::origin(&self.context, headers, identity);
         if requirement == Requirement::Public || security.is_auth_disabled() {
             return Ok(security.anonymous(origin));
         }
@@ -111,7 +112,8 @@ impl Handlers {
         identity: &ClientIdentity,
     ) -> Result<Response, ApiError> {
         let mut caller = self.caller(route.properties.requirement, request.headers(), identity).await?;
-        let (started, (head, body)) = (clock::now(), request.into_parts());
+        let started = clock::now();
+        let (head, body) = request.into_parts();
         let policy = policies::policy_for(&self.context, &head)?;
         let body = body::read(body).await?;
         query_check::check(route, &head.uri)?;

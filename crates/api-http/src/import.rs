@@ -147,7 +147,8 @@ impl ImportRequest {
         key: Option<&TokenKey>,
         warnings: &mut BTreeSet<String>,
     ) -> Result<ImportedEvent, String> {
-        let (cells, number) = (&self.rows[row], u64::from(self.first_row.unwrap_or(1)) + row as u64);
+        let cells = &self.rows[row];
+        let number = u64::from(self.first_row.unwrap_or(1)) + row as u64;
         if cells.len() != self.columns.len() {
             return Err(format!("{} fields, {} expected", cells.len(), self.columns.len()));
         }
@@ -181,8 +182,10 @@ async fn handle(
     JsonBody(request): JsonBody<ImportRequest>,
 ) -> Result<Json<ImportResult>, ApiError> {
     budget::offload_handler().await;
-    let (registry, count) = (context.router.registry(), request.rows.len());
-    let (policies, catalog) = (registry.policies(), registry.catalog());
+    let registry = context.router.registry();
+    let count = request.rows.len();
+    let policies = registry.policies();
+    let catalog = registry.catalog();
     let policy = import::target(policies, &name).map_err(|error| ApiError::not_found(error.to_string()))?;
     if count > REQUEST_ROWS_MAX {
         return Err(ApiError::parameter(
@@ -201,9 +204,12 @@ async fn handle(
         event_columns: mapping.event_columns(),
         ..Default::default()
     };
-    let (mut copies, mut remaining) = (BTreeMap::new(), 0..count);
+    let mut copies = BTreeMap::new();
+    let mut remaining = 0..count;
     while !remaining.is_empty() {
-        let (mut rows, mut events, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut events = Vec::new();
+        let mut bytes = 0;
         for row in remaining.by_ref().take(BATCH_EVENTS) {
             match request.event(row, policy, &mapping, context.router.token_key(), &mut result.warnings) {
                 Ok(mut event) => {
@@ -230,7 +236,9 @@ async fn handle(
                 "the policy changed during the import; retry the request",
             ));
         };
-        rows.into_iter().zip(results).for_each(|(row, outcome)| result.add(row, outcome));
+        for (row, outcome) in rows.into_iter().zip(results) {
+            result.add(row, outcome);
+        }
     }
     result.rejected.sort_by_key(|rejected| rejected.row);
     Ok(Json(result))

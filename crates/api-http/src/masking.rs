@@ -39,8 +39,8 @@ pub fn masked_entries<T: Serialize + DeserializeOwned>(
     if context.security.is_auth_disabled() {
         return Ok(response);
     }
-    let (registry, response) =
-        (context.router.registry(), serde_json::to_value(response).map_err(masking_failed)?);
+    let registry = context.router.registry();
+    let response = serde_json::to_value(response).map_err(masking_failed)?;
     let mask = |response: &mut Value| masking::mask_entries(registry.mask_context(), writes, response);
     serde_json::from_value(caller.mask_response(mask, response, source)).map_err(masking_failed)
 }

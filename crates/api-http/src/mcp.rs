@@ -141,7 +141,8 @@ async fn handle(
         "ping" => json!({}),
         "tools/list" => json!({ "tools": tools() }),
         "tools/call" => {
-            let (registry, arguments) = (context.router.registry(), &params["arguments"]);
+            let registry = context.router.registry();
+            let arguments = &params["arguments"];
             let outcome = match params["name"].as_str() {
                 Some("list_tables") => Ok(list_tables(registry.catalog())),
                 Some("describe_table") => describe_table(registry.catalog(), arguments),
@@ -251,7 +252,8 @@ fn describe_table(catalog: &Catalog, arguments: &Value) -> Result<Value, String>
 
 async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -> Result<Value, String> {
     let mut statements: Statements = parse_arguments(arguments)?;
-    (statements.read_only, statements.allow_stale) = (true, true);
+    statements.read_only = true;
+    statements.allow_stale = true;
     let results = run(context, caller, statements, MaxAge::default()).await.map_err(|error| error.message)?.0;
     // Dropping a large result set would block the network thread.
     let shorten = move || match <[StatementResult; 1]>::try_from(results) {
@@ -263,7 +265,8 @@ async fn query(context: &Arc<HttpContext>, caller: &Caller, arguments: &Value) -
 
 /// Truncates a result to the MCP row and byte limits, and adds the total row count.
 fn truncated_result(mut result: ResultSet) -> Value {
-    let (row_count, mut bytes) = (result.rows.len(), 0);
+    let row_count = result.rows.len();
+    let mut bytes = 0;
     let fits = |row: &&Vec<Datum>| {
         bytes += row.iter().map(Datum::bytes).sum::<usize>();
         bytes <= MCP_RESULT_BYTES_MAX

@@ -108,7 +108,8 @@ async fn begin(
     Path(sha256): Path<String>,
     JsonBody(ModelUpload { bytes }): JsonBody<ModelUpload>,
 ) -> Result<Json<ModelFile>, ApiError> {
-    let (sha256, total_bytes_max) = (parse_hash(sha256)?, context.config.limits.model_bytes);
+    let sha256 = parse_hash(sha256)?;
+    let total_bytes_max = context.config.limits.model_bytes;
     let model = models::begin_upload(&context.router, ModelBegin { sha256, bytes, total_bytes_max }).await?;
     Ok(Json(describe(&context, model)))
 }

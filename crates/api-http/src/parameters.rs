@@ -146,7 +146,7 @@ fn by_name<'a>(
     for (name, raw) in supplied {
         let index = procedure.parameters.iter().position(|p| p.name.eq_ignore_ascii_case(name));
         let Some(index) = index else {
-            let names = Vec::from_iter(procedure.parameters.iter().map(|p| p.name.as_str()));
+            let names: Vec<_> = procedure.parameters.iter().map(|p| p.name.as_str()).collect();
             let hint = match did_you_mean(name, names.iter().copied()) {
                 hint if hint.is_empty() && !names.is_empty() => format!("; it takes {}", names.join(", ")),
                 hint => hint,

@@ -155,12 +155,10 @@ pub(crate) fn policy_at(context: &HttpContext, uri: &Uri) -> Result<(ProcedureId
         return Err(path_not_found(uri));
     };
     let policy = registry.get(procedure).policy.clone().expect("only policies register paths");
-    match is_dry_run(uri)? {
-        true => Ok((
-            registry.find(&policy.trigger.dry_run_procedure()).ok_or_else(|| path_not_found(uri))?,
-            policy,
-        )),
-        false => Ok((procedure, policy)),
+    if is_dry_run(uri)? {
+        Ok((registry.find(&policy.trigger.dry_run_procedure()).ok_or_else(|| path_not_found(uri))?, policy))
+    } else {
+        Ok((procedure, policy))
     }
 }
 
@@ -237,7 +235,9 @@ fn encode_event(
         &mut parameters,
     )
     .map_err(|error| parse_error(policy, error))?;
-    warning.iter().for_each(|warning| context.router.log_misspelling(policy, warning));
+    for warning in warning.iter() {
+        context.router.log_misspelling(policy, warning);
+    }
     if policy.event.needs_preparation() {
         parameters =
             prepare::parameters(&policy.event, &policy.trigger, context.router.token_key(), &parameters)
@@ -294,9 +294,10 @@ pub(crate) fn decode_reply(
     let response = reply.success()?;
     let malformed = || ApiError::internal("procedure result is not a valid policy decision");
     let table = response.tables.iter().next().and_then(Result::ok).ok_or_else(malformed)?;
-    let fields = match is_dry_run(uri)? {
-        true => table.columns().count().checked_sub(DETAIL_COLUMNS.len()).ok_or_else(malformed)?,
-        false => usize::MAX,
+    let fields = if is_dry_run(uri)? {
+        table.columns().count().checked_sub(DETAIL_COLUMNS.len()).ok_or_else(malformed)?
+    } else {
+        usize::MAX
     };
     let names = || table.columns().take(fields).map(|(name, _)| name);
     let matches = |policy: &Arc<Policy>| policy.outputs.has_response_columns(names());

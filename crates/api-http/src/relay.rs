@@ -261,7 +261,8 @@ impl Relay {
         let path = parts.uri.path();
         let mut ticket = Ticket::new(&self.cluster, is_bounded(route, path, &self.context.router.registry()));
         // A resubmission needs a new connection, because receipts are sent when it opens.
-        let (mut idle, mut since) = (self.take_idle(leader), clock::now());
+        let mut idle = self.take_idle(leader);
+        let mut since = clock::now();
         loop {
             let (upstream, mut sender) = match idle.take() {
                 Some(connection) => connection,
@@ -338,7 +339,8 @@ impl Relay {
             self.cluster.open_upstream(Service::Http, None, ticket.receipts(), since).await?;
         let handshake = http1::handshake(TokioIo::new(stream)).await;
         let (sender, connection) = handshake.map_err(|error| NoRoute::Unreachable(error.to_string()))?;
-        let (cluster, leader) = (self.cluster.clone(), upstream.leader);
+        let cluster = self.cluster.clone();
+        let leader = upstream.leader;
         tokio::spawn(async move {
             tokio::select! {
                 _ = connection => {}
@@ -351,7 +353,8 @@ impl Relay {
     /// Returns a connection to the pool once its response has been fully read.
     async fn return_to_pool(self: Arc<Self>, upstream: Upstream, mut sender: SendRequest<Body>) {
         if sender.ready().await.is_ok() {
-            let (thread, mut idle) = (thread::current().id(), self.idle.lock());
+            let thread = thread::current().id();
+            let mut idle = self.idle.lock();
             if idle.len() == IDLE_CONNECTIONS_MAX {
                 idle.pop_front();
             }

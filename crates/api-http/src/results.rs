@@ -37,7 +37,7 @@ impl<'a> ProcedureResult<'a> {
     /// `types` are the procedure's result types, if it declares them.
     pub(crate) fn new(response: &Response<'a>, types: &'a [Vec<Type>]) -> ProcedureResult<'a> {
         let notices = response::notices(response.app_status_text.unwrap_or_default());
-        let notices = Vec::from_iter(notices.filter_map(|notice| serde_json::from_str(notice).ok()));
+        let notices: Vec<_> = notices.filter_map(|notice| serde_json::from_str(notice).ok()).collect();
         ProcedureResult {
             status: "ok",
             app_status: Some(response.app_status).filter(|status| *status != APP_STATUS_NOT_SET),

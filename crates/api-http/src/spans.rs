@@ -19,7 +19,8 @@ pub(crate) fn begin(
 ) -> Option<Span> {
     let traceparent = request.headers().get("traceparent").map(|value| value.as_bytes());
     let mut span = tracer.begin(SpanKind::Server, traceparent)?;
-    let (path, registry) = (request.uri().path(), context.router.registry());
+    let path = request.uri().path();
+    let registry = context.router.registry();
     let procedure = match route.properties.protocol {
         Protocol::Policy => Some(policies::policy_at(context, request.uri()).ok()?.0),
         Protocol::VoltDb => None,

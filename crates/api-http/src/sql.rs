@@ -150,7 +150,9 @@ async fn handle(
     let format = format.map_or_else(|| ResponseFormat::from_accept(&headers), Ok)?;
     let (statement_results, notices) = run(&context, &caller, statements, max_age).await?;
     // Only a CALL can have no results, and it may have written.
-    let (mut age_ms, mut row_count, mut has_written) = (0, 0, statement_results.is_empty());
+    let mut age_ms = 0;
+    let mut row_count = 0;
+    let mut has_written = statement_results.is_empty();
     for result in &statement_results {
         match result {
             StatementResult::Rows { rows, age, is_write, .. } => {
@@ -186,7 +188,8 @@ impl Drop for CancelOnDrop {
 /// Awaits `statements`, and requests cancellation if the client disconnects. Keeps waiting after requesting
 /// cancellation, because a write may be too far along to stop.
 pub(crate) async fn cancel_on_disconnect<F: Future>(cancellation: Cancellation, statements: F) -> F::Output {
-    let (cancel, mut statements) = (CancelOnDrop(cancellation), pin!(statements));
+    let cancel = CancelOnDrop(cancellation);
+    let mut statements = pin!(statements);
     tokio::select! {
         output = &mut statements => return output,
         () = budget::client_disconnected() => drop(cancel),
@@ -222,7 +225,8 @@ pub(crate) async fn run(
         rows_max: usize::MAX,
         ..Request::new(sql)
     };
-    let (cancellation, notices) = (request.cancellation.clone(), request.notices.clone());
+    let cancellation = request.cancellation.clone();
+    let notices = request.notices.clone();
     let mut results = cancel_on_disconnect(cancellation, sql::run(&context.sql, caller, request)).await?;
 
     for result in &mut results {
@@ -359,7 +363,8 @@ fn encode(
                     warnings: warnings.clone(),
                 }),
             });
-            let (results, notices) = (results.collect(), (!notices.is_empty()).then_some(notices));
+            let results = results.collect();
+            let notices = (!notices.is_empty()).then_some(notices);
             Ok(serde_json::to_writer(out, &SqlResponse { status: "ok", age_ms, results, notices })?)
         }
         ResponseFormat::Csv => csv(last, out),
@@ -370,7 +375,8 @@ fn encode(
 
 impl From<StatementError> for ApiError {
     fn from(failure: StatementError) -> ApiError {
-        let (progress, text) = (failure.progress(), failure.reason.to_string());
+        let progress = failure.progress();
+        let text = failure.reason.to_string();
         let mut error = match failure.reason {
             Reason::Statement(error) => {
                 let (status, code) = status_of(error.kind);

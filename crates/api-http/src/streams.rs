@@ -134,16 +134,20 @@ async fn read_replica(
     partition: u16,
     call: &StreamRead<'_>,
 ) -> Result<Reply, ApiError> {
-    let (executors, name, offset, limit) =
-        (context.executors.clone(), call.stream.to_string(), call.offset as u64, call.limit as usize);
+    let executors = context.executors.clone();
+    let name = call.stream.to_string();
+    let offset = call.offset as u64;
+    let limit = call.limit as usize;
     let read = move || {
         let view = executors.freeze_copy(partition, copy, READ_SNAPSHOT_TIMEOUT);
         let rows = view.map_err(|error| ApiError::unavailable("unavailable", format!("{error:#}")))?.rows;
         let stream = rows.catalog().find(&name).filter(|id| rows.catalog().table(*id).is_readable_stream());
         let stream = stream.ok_or_else(|| ApiError::not_found(format!("stream {name} does not exist")))?;
-        let (mut tables, mut frame) = (Vec::new(), Vec::new());
+        let mut tables = Vec::new();
+        let mut frame = Vec::new();
         let mut results = Results::new(&mut tables);
-        let (bounds, page) = (rows.stream_bounds(stream), rows.stream_read(stream, offset, limit));
+        let bounds = rows.stream_bounds(stream);
+        let page = rows.stream_read(stream, offset, limit);
         streams::write_page(rows.catalog().table(stream), bounds, page, &mut results);
         response::write_success(&mut frame, 0, Tables { count: results.tables(), bytes: &tables });
         Ok(Reply::from_frame(frame))
@@ -229,7 +233,8 @@ impl Serialize for Rows<'_> {
         let mut list = serializer.serialize_seq(None)?;
         for row in self.0.rows() {
             let mut cells = row.map_err(S::Error::custom)?;
-            let (offset, timestamp_us) = (next_integer(&mut cells), next_integer(&mut cells));
+            let offset = next_integer(&mut cells);
+            let timestamp_us = next_integer(&mut cells);
             let (Some(offset), Some(timestamp_us)) = (offset, timestamp_us) else {
                 return Err(S::Error::custom("stream row is missing its offset or timestamp"));
             };
@@ -297,7 +302,7 @@ async fn list(
     let is_shown = |def: &&TableDef| rights.has(Permission::Monitor) || rights.may_read(catalog, &def.name);
     let built_in = notifications::streams_in_use(registry.policies());
     let built_in = built_in.into_iter().filter_map(|name| Some(catalog.table(catalog.find(name)?)));
-    let mut streams = Vec::from_iter(catalog.streams().chain(built_in).filter(is_shown).map(stream_info));
+    let mut streams: Vec<_> = catalog.streams().chain(built_in).filter(is_shown).map(stream_info).collect();
     for partition in 0..context.config.partitions {
         let reply = call_builtin(&context, StreamBounds::NAME, partition, StreamBounds::parameters()).await?;
         let all = StreamBounds::read(reply.success()?.tables).map_err(malformed)?;

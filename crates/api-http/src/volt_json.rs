@@ -169,7 +169,8 @@ struct Fields {
 
 async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Request) -> HttpResult {
     let (head, body) = request.into_parts();
-    let (may_write, query) = (head.method == Method::POST, head.uri.query().unwrap_or_default());
+    let may_write = head.method == Method::POST;
+    let query = head.uri.query().unwrap_or_default();
     let body = body::read(body).await?;
     let admitted = async {
         let fields = fields(query.as_bytes(), &body)?;
@@ -192,10 +193,7 @@ async fn handle(api: &Arc<VoltJson>, caller: Caller, form: Form, request: Reques
             Ok(crate::revocation::guard_response(respond(StatusCode::OK, callback, json)?, &caller))
         }
         Err(SystemError { status, text }) => {
-            let http = match api.context.router.is_stopping() {
-                true => StatusCode::NOT_FOUND,
-                false => StatusCode::OK,
-            };
+            let http = if api.context.router.is_stopping() { StatusCode::NOT_FOUND } else { StatusCode::OK };
             respond(http, callback, json(form, &VoltResponse::failure(0, status, &text))?)
         }
     }
@@ -236,7 +234,8 @@ fn is_read_only(api: &VoltJson, fields: &Fields) -> bool {
 }
 
 async fn run(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result<Reply, SystemError> {
-    let (context, router) = (&api.context, &api.context.router);
+    let context = &api.context;
+    let router = &api.context.router;
     let to_system_error = |error: ApiError| SystemError {
         status: if error.retry_after_s.is_some() {
             Status::ServerUnavailable
@@ -275,9 +274,9 @@ async fn system(api: &Arc<VoltJson>, caller: &Caller, fields: &Fields) -> Result
     let mut frame = Vec::new();
     let values = RawParameters::from_json(&fields.parameters)?.untyped()?;
     Invocation::new(&fields.procedure, 0, &[]).write_with(&mut frame, |parameters| {
-        values.iter().for_each(|value| {
+        for value in values.iter() {
             parameters.put_value(value);
-        });
+        }
     });
     let local = api.address;
     // Strip the frame's length prefix.

@@ -59,8 +59,10 @@ pub(crate) fn audit_write(broker: &KafkaBroker, caller: &Caller, topic: &Topic) 
 /// Returns whether the caller may read a topic. An `ALLOW` clause protects the underlying stream, so it also
 /// applies to any other topic configured for that stream.
 fn may_read(broker: &KafkaBroker, caller: &Caller, name: &str) -> bool {
-    let (privileges, registry) = (caller.privileges(), broker.context.router.registry());
-    let (catalog, topic) = (registry.catalog(), broker.topics.named(name));
+    let privileges = caller.privileges();
+    let registry = broker.context.router.registry();
+    let catalog = registry.catalog();
+    let topic = broker.topics.named(name);
     let stream = topic.as_ref().and_then(|topic| match &topic.content {
         Content::Stream(stream) => Some(&catalog.table(stream.table).name),
         _ => None,
@@ -127,7 +129,8 @@ pub(crate) async fn while_consumer<T>(
     caller: &Caller,
     rebalance: impl Future<Output = T>,
 ) -> Result<T, ErrorCode> {
-    let (mut caller, mut rebalance) = (caller.clone(), std::pin::pin!(rebalance));
+    let mut caller = caller.clone();
+    let mut rebalance = std::pin::pin!(rebalance);
     while caller.privileges().is_consumer(broker.context.router.registry().catalog()) {
         tokio::select! {
             biased;
@@ -166,11 +169,13 @@ pub(crate) fn check(
     };
     let alter =
         |names: &mut dyn Iterator<Item = &String>| change(Permission::Admin, TopicAuthorizationFailed, names);
-    let require_group_access =
-        |fallback| match caller.privileges().is_consumer(broker.context.router.registry().catalog()) {
-            true => Ok(None),
-            false => require(fallback, GroupAuthorizationFailed).map(|()| None),
-        };
+    let require_group_access = |fallback| {
+        if caller.privileges().is_consumer(broker.context.router.registry().catalog()) {
+            Ok(None)
+        } else {
+            require(fallback, GroupAuthorizationFailed).map(|()| None)
+        }
+    };
     match request {
         Request::ListOffsets(request) => {
             each(&mut request.topics.iter().map(|topic| &topic.name), check_describe)
@@ -368,7 +373,8 @@ impl AccessError {
     }
 
     fn topic_errors(self, request: Request, version: i16) -> Response {
-        let (error, text) = (self.0, || Some(self.1.to_string()));
+        let error = self.0;
+        let text = || Some(self.1.to_string());
         match request {
             Request::CreateTopics(request) => {
                 let topics = each(request.topics, |topic| {

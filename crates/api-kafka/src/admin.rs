@@ -131,7 +131,9 @@ fn new_id() -> TopicId {
 pub(crate) async fn create(broker: &Arc<KafkaBroker>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut topics = Vec::with_capacity(request.topics.len());
     let mut counts = BTreeMap::<&str, usize>::new();
-    request.topics.iter().for_each(|topic| *counts.entry(&topic.name).or_default() += 1);
+    for topic in request.topics.iter() {
+        *counts.entry(&topic.name).or_default() += 1;
+    }
     for spec in &request.topics {
         let is_duplicate = counts[spec.name.as_str()] > 1;
         let created = if is_duplicate {

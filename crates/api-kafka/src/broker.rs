@@ -56,10 +56,12 @@ impl KafkaBroker {
 
     /// Creates the broker with the declared topics, and loads the stored topics and consumer groups.
     pub(crate) async fn open(context: Arc<KafkaContext>) -> anyhow::Result<Arc<KafkaBroker>> {
-        let (config, registry) = (&context.config, context.router.registry());
+        let config = &context.config;
+        let registry = context.router.registry();
         let topics = Topics::new(context.high_watermarks.clone());
         topics.declare(&registry, &context.data_config.get().topics, config.partitions)?;
-        let (catalog, exports) = (registry.catalog(), context.data_config.exports());
+        let catalog = registry.catalog();
+        let exports = context.data_config.exports();
         let exported = exports.iter().filter(|export| !export.is_lake()).flat_map(|export| &export.streams);
         let exported =
             exported.filter_map(|name| catalog.find(name)).map(|id| catalog.table(id).name.as_str());

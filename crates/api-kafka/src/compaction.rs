@@ -71,7 +71,9 @@ pub(crate) async fn compact(
     deleted_before_ms: i64,
 ) -> Result<u64, CallError> {
     let mut latest: FxHashMap<Bytes, i64> = FxHashMap::default();
-    let (mut key_bytes, mut offset, mut end) = (0, 0, 0);
+    let mut key_bytes = 0;
+    let mut offset = 0;
+    let mut end = 0;
     loop {
         let (batches, next) = read(broker, topic, part, offset).await?;
         end = next.max(end);
@@ -95,7 +97,8 @@ pub(crate) async fn compact(
         }
         offset = page_end;
     }
-    let (mut offset, mut removed) = (0, 0);
+    let mut offset = 0;
+    let mut removed = 0;
     loop {
         let (batches, _) = read(broker, topic, part, offset).await?;
         let Some(page_end) = batches.last().map(StoredBatch::next_offset) else { return Ok(removed) };
@@ -117,7 +120,8 @@ pub(crate) async fn compact(
             };
             let count =
                 Batches::new(retained.clone()).next().and_then(Result::ok).map_or(0, |b| b.head.record_count);
-            let (topic, next_offset) = (topic.number(), stored.next_offset());
+            let topic = topic.number();
+            let next_offset = stored.next_offset();
             let call = LogReplace { topic, part, next_offset, batch: retained };
             system::call(&broker.context.router, Some(broker.data_partition(part)), call).await?;
             removed += (stored.batch.head.record_count - count) as u64;

@@ -199,7 +199,8 @@ pub(crate) async fn alter(
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, true, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
-        let (resource_type, resource_name) = (requested.resource_type, requested.resource_name);
+        let resource_type = requested.resource_type;
+        let resource_name = requested.resource_name;
         responses.push(alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,
@@ -225,7 +226,8 @@ pub(crate) async fn alter_incrementally(
         let target = (requested.resource_type, requested.resource_name.as_str());
         let result = alter_one(broker, target, false, changes, request.validate_only).await;
         let (error, error_message) = error_fields(result);
-        let (resource_type, resource_name) = (requested.resource_type, requested.resource_name);
+        let resource_type = requested.resource_type;
+        let resource_name = requested.resource_name;
         responses.push(incremental_alter_configs::AlterConfigsResourceResponse {
             error,
             error_message,

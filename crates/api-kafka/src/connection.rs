@@ -149,7 +149,8 @@ async fn read_requests(
     session: &mut Session,
     responses: &Sender<PendingResponse>,
 ) -> io::Result<()> {
-    let (broker, window) = (session.broker.clone(), Arc::new(Semaphore::new(limits::KAFKA_FRAME_BYTES_MAX)));
+    let broker = session.broker.clone();
+    let window = Arc::new(Semaphore::new(limits::KAFKA_FRAME_BYTES_MAX));
     let pool = &broker.context.memory_pool;
     let login_deadline = clock::now() + Duration::from_millis(limits::LOGIN_MAX_MS);
     let mut closed = pin!(broker.closed());
@@ -288,7 +289,8 @@ async fn write_responses(
     pool: MemoryPool,
     slot: Arc<ConnectionSlot>,
 ) {
-    let (mut out, mut unsent) = (Out::default(), pool.reservation());
+    let mut out = Out::default();
+    let mut unsent = pool.reservation();
     let stall_max = Duration::from_millis(limits::REPLY_STALL_MAX_MS);
     loop {
         let next = match outgoing.try_recv() {

@@ -46,8 +46,10 @@ impl KafkaBroker {
         let partitions = 0..self.context.config.partitions;
         let handles: Result<Vec<_>, _> =
             partitions.map(|partition| calls.add(Some(partition), &call)).collect();
-        let (handles, mut results) = (handles?, calls.run().await?);
-        let (mut committed, mut unread) = (Vec::new(), 0);
+        let handles = handles?;
+        let mut results = calls.run().await?;
+        let mut committed = Vec::new();
+        let mut unread = 0;
         for handle in handles {
             let page = results.take(handle)?;
             unread += page.count.saturating_sub(page.offsets.len() as u64);

@@ -177,7 +177,8 @@ impl Coordinator {
         };
         let persisting = async {
             while let Some(Change { group, number, state, has_members }) = pending_changes.recv().await {
-                let (name, state) = (group.clone(), state.map(Bytes::from));
+                let name = group.clone();
+                let state = state.map(Bytes::from);
                 let stored = system::call(router, None, GroupSave { group: name, state, has_members }).await;
                 if let Err(error) = &stored {
                     tracing::warn!(group, %error, "cannot persist consumer group change");

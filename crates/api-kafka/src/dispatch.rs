@@ -55,7 +55,8 @@ pub(crate) async fn begin(
     let invalid_data = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
     session.caller.refresh();
     if !session.login.allows(head.api) || !session.caller.is_admitted() && !Login::is_pre_auth_api(head.api) {
-        let (caller, security) = (&session.caller, &session.broker.context.security);
+        let caller = &session.caller;
+        let security = &session.broker.context.security;
         security.reject_login(caller.name().unwrap_or_default(), caller.origin, "request has no credentials");
         return Err(invalid_data(format!("received {} before authentication", head.api.name())));
     }
@@ -88,9 +89,11 @@ pub(crate) async fn begin(
             })))
         }
         request => {
-            let (broker, address) = (session.broker.clone(), session.address.clone());
+            let broker = session.broker.clone();
+            let address = session.address.clone();
             let mut caller = session.caller.clone();
-            let (api, disconnect) = (head.api, session.disconnect);
+            let api = head.api;
+            let disconnect = session.disconnect;
             let respond = Box::pin(async move {
                 // The request may have been queued behind a long poll.
                 caller.refresh();
@@ -131,7 +134,8 @@ async fn decode(api: ApiKey, body: &Reader, memory: &mut Reservation) -> io::Res
         ApiKey::DescribeConfigs | ApiKey::CreateTopics => (NETWORK_THREAD_BYTES_MAX, 4096),
         _ => (NETWORK_THREAD_BYTES_MAX, 512),
     };
-    let (is_long, frame_bytes) = (body.left() > inline_bytes, memory.bytes());
+    let is_long = body.left() > inline_bytes;
+    let frame_bytes = memory.bytes();
     loop {
         let mut reader = body.clone();
         let request = offload::when(is_long, async { Request::read(api, &mut reader) }).await;

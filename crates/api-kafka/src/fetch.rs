@@ -139,7 +139,8 @@ fn resolve_partitions(
             broker.topics.named(&requested.topic)
         };
         let access = topic.as_ref().map(|topic| access::mask(broker, caller, topic)).transpose();
-        let (is_denied, mask) = (access.is_err(), access.ok().flatten().flatten().map(Arc::new));
+        let is_denied = access.is_err();
+        let mask = access.ok().flatten().flatten().map(Arc::new);
         for part in &requested.partitions {
             let error = match &topic {
                 _ if is_denied => Some(ErrorCode::TopicAuthorizationFailed),
@@ -213,7 +214,8 @@ async fn read(
     let bytes = (bytes_max.max(0) as usize).min(limits::KAFKA_FETCH_BYTES_MAX);
     let mut budget = Budget { bytes, encode_bytes_left: ENCODED_BYTES_MAX };
     // Rotate the starting partition, so that the last ones in the request do not starve.
-    let (count, start_index) = (fetches.len(), broker.batch_cache.next_start_index(fetches.len()));
+    let count = fetches.len();
+    let start_index = broker.batch_cache.next_start_index(fetches.len());
     let mut order: Vec<usize> = (0..count).map(|index| (index + start_index) % count).collect();
     order.retain(|&index| !at_end(broker, &mut fetches[index]));
     let mut is_first = true;
@@ -225,7 +227,8 @@ async fn read(
     let mut order = order.into_iter().peekable();
     while order.peek().is_some() && (is_first || budget.bytes > 0) {
         let mut calls = SystemCalls::new(&broker.context.router);
-        let (mut sources, mut planned_bytes) = (Vec::new(), 0);
+        let mut sources = Vec::new();
+        let mut planned_bytes = 0;
         while let Some(index) = order.next_if(|_| is_first || planned_bytes < budget.bytes) {
             is_first = false;
             if let Some((source, byte_limit)) =
@@ -239,7 +242,8 @@ async fn read(
     }
     for index in order {
         let fetch = &mut fetches[index];
-        let (part, topic) = (fetch.request.partition, fetch.topic.as_ref());
+        let part = fetch.request.partition;
+        let topic = fetch.topic.as_ref();
         let end = topic.map_or(UNKNOWN_END, |topic| broker.high_watermark(topic, part));
         fetch.data = Some(partition_data(part, end, Vec::new()));
     }
@@ -249,7 +253,8 @@ async fn read(
 fn at_end(broker: &KafkaBroker, fetch: &mut PartitionFetch) -> bool {
     if fetch.data.is_none() {
         let topic = fetch.topic.as_ref().expect("unknown topics already have an error result");
-        let (part, offset) = (fetch.request.partition, fetch.request.fetch_offset);
+        let part = fetch.request.partition;
+        let offset = fetch.request.fetch_offset;
         let end = broker.high_watermark(topic, part);
         fetch.data = (end == offset).then(|| partition_data(part, end, Vec::new()));
     }
@@ -264,7 +269,8 @@ async fn start(
     budget: &mut Budget,
 ) -> Option<(RecordSource, usize)> {
     let topic = fetch.topic.clone().expect("unknown topics already have an error result");
-    let (part, offset) = (fetch.request.partition, fetch.request.fetch_offset);
+    let part = fetch.request.partition;
+    let offset = fetch.request.fetch_offset;
     let byte_limit =
         (fetch.request.partition_max_bytes.max(0) as usize).min(PART_BYTES_MAX).min(budget.bytes);
     let (source, byte_limit) = match &topic.content {
@@ -311,10 +317,7 @@ async fn finish(
     sources: Vec<(usize, RecordSource)>,
     budget: &mut Budget,
 ) {
-    let mut results = match calls.is_empty() {
-        true => Ok(CallResults::default()),
-        false => calls.run().await,
-    };
+    let mut results = if calls.is_empty() { Ok(CallResults::default()) } else { calls.run().await };
     for (index, source) in sources {
         let fetch = &mut fetches[index];
         let Some(topic) = &fetch.topic else { unreachable!("only existing topics are read") };
@@ -364,7 +367,8 @@ fn cached_batches(
     mut offset: i64,
     bytes_max: usize,
 ) -> Vec<Bytes> {
-    let (mut batches, mut bytes) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut bytes = 0;
     while let Some(cached) = broker.batch_cache.get((stream.serial, part), offset) {
         bytes += cached.batch.len();
         if bytes > bytes_max && !batches.is_empty() {
@@ -382,7 +386,8 @@ fn start_slice(
     request: &FetchPartition,
     bytes: usize,
 ) -> Result<stream_read::Pending, AdmissionError> {
-    let (stream, partition) = (stream.table, broker.data_partition(request.partition));
+    let stream = stream.table;
+    let partition = broker.data_partition(request.partition);
     // A negative offset is reported as out of range after the read.
     let from = request.fetch_offset.max(0) as u64;
     stream_read::start(
@@ -420,7 +425,8 @@ async fn encode_rows(
     encode_bytes_left: &mut usize,
 ) -> PartitionData {
     let (first, next) = slice.bounds();
-    let (first, next) = (first as i64, next as i64);
+    let first = first as i64;
+    let next = next as i64;
     // An out-of-range error makes the consumer reset its offset, so a deposed leader must not send one.
     if request.fetch_offset > next && broker.prove_leadership(stream.table, request.partition).await.is_err()
     {
@@ -430,9 +436,11 @@ async fn encode_rows(
         return error;
     }
     let encoder = stream.encoder().expect("schemas are registered before rows are read");
-    let (mut batches, mut writer) = (Vec::new(), BatchWriter::new());
+    let mut batches = Vec::new();
+    let mut writer = BatchWriter::new();
     let mut key = Vec::new();
-    let (mut base_offset, mut rows) = (request.fetch_offset, slice.rows());
+    let mut base_offset = request.fetch_offset;
+    let mut rows = slice.rows();
     while *encode_bytes_left > 0
         && let Some((offset, time_us, row)) = rows.next()
     {

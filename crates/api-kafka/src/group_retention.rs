@@ -31,7 +31,8 @@ impl GroupRetention {
             retention_us: retention.as_micros() as i64,
             unused_retention_us: JOIN_GRACE.as_micros() as i64,
         };
-        let (results, mut outcome) = (system::call_each(&broker.context.router, call).await?, Ok(()));
+        let results = system::call_each(&broker.context.router, call).await?;
+        let mut outcome = Ok(());
         for (result, after) in results.into_iter().zip(&mut self.after) {
             // Process the results of the other partitions even if one has failed.
             outcome = outcome.and(result.map(|expired| {

@@ -150,7 +150,8 @@ pub(crate) async fn leave(
     mut request: LeaveGroupRequest,
     version: i16,
 ) -> LeaveGroupResponse {
-    let (group, now_ms) = (std::mem::take(&mut request.group_id), now_ms());
+    let group = std::mem::take(&mut request.group_id);
+    let now_ms = now_ms();
     let leaving = request.into_members(version).into_iter();
     if leaving.len() > MEMBERS_MAX {
         return LeaveGroupResponse { error: ErrorCode::InvalidRequest, ..LeaveGroupResponse::default() };
@@ -278,7 +279,8 @@ pub(crate) async fn commit(
     let commit = |committed| GroupCommit { group: group.to_string(), committed };
     let handles: Result<Vec<_>, _> =
         offsets.into_iter().map(|offset| calls.add(None, &commit(offset))).collect();
-    let (handles, mut results) = (handles?, calls.run().await?);
+    let handles = handles?;
+    let mut results = calls.run().await?;
     handles.into_iter().try_for_each(|handle| results.take(handle))?;
     broker.groups.record_commit(group);
     Ok(())

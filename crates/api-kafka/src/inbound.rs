@@ -139,7 +139,8 @@ impl Inbound<'_> {
         calls: &mut SystemCalls<'_>,
         budget: &mut ProduceBudget,
     ) -> Result<AddOutcome, ProduceError> {
-        let (context, home) = (&self.broker.context, self.broker.data_partition(self.part));
+        let context = &self.broker.context;
+        let home = self.broker.data_partition(self.part);
         let registry = context.router.registry();
         let registered = registry.get(self.procedure.procedure);
         let reader = RecordReader::new(&context.router, self.procedure, &self.decoder, &registry, home)?;
@@ -153,7 +154,8 @@ impl Inbound<'_> {
         calls.reserve(
             batches.writers.iter().flat_map(|(_, batch)| batch).map(|batch| batch.bytes.len()).sum(),
         );
-        let (mut handles, mut offset_call_index) = (Vec::new(), 0);
+        let mut handles = Vec::new();
+        let mut offset_call_index = 0;
         for (target, batch) in batches.writers {
             let Some(batch) = batch else { continue };
             if target == Target::Partition(home) {
@@ -196,7 +198,8 @@ impl Inbound<'_> {
         let mut rejected: Vec<(i32, String)> = Vec::new();
         let mut unknown_schemas = BTreeSet::new();
         let is_secret = reader.translating_policy.is_some_and(|policy| policy.event.has_unstored_fields());
-        let (mut set, mut headers) = (Vec::new(), Vec::new());
+        let mut set = Vec::new();
+        let mut headers = Vec::new();
         let first = records_before % limits::KAFKA_RECORDS_PER_YIELD + 1;
         let mut records = self.records.clone();
         for number in first.. {
@@ -223,11 +226,11 @@ impl Inbound<'_> {
                 Some(policy) => match reader.events(policy, record.key, record.value) {
                     Ok(events) => {
                         for (partition, set) in events {
-                            let (call, json) = (
-                                IngestCall::Parameters(&set),
-                                json_response::event_json(&policy.event, &set),
-                            );
-                            let (key, value, headers) = (None, Some(&json[..]), &[]);
+                            let call = IngestCall::Parameters(&set);
+                            let json = json_response::event_json(&policy.event, &set);
+                            let key = None;
+                            let value = Some(&json[..]);
+                            let headers = &[];
                             batches.push(&IngestRecord {
                                 partition,
                                 offset_delta,
@@ -342,7 +345,8 @@ impl<'a> RecordReader<'a> {
         let value =
             value.ok_or_else(|| DecodeError::Malformed { reason: "the record has no value".to_string() })?;
         let start = out.len();
-        let (inputs, parameters) = (&endpoint.inputs, policy.event.fields());
+        let inputs = &endpoint.inputs;
+        let parameters = policy.event.fields();
         let result = if self.decoder_policy.is_some() {
             let members = self.decoder.members(value)?;
             self.check_record_type(self.policy.unwrap_or(policy), inputs, value).map_err(decode_error)?;
@@ -357,7 +361,8 @@ impl<'a> RecordReader<'a> {
 
     /// Checks the schema of a record for unknown fields, once per batch.
     fn check_record_type(&self, policy: &Policy, inputs: &[Input], value: &[u8]) -> Result<(), MessageError> {
-        let (record_type, mut checked) = (self.decoder.record_type(value), self.checked_types.lock());
+        let record_type = self.decoder.record_type(value);
+        let mut checked = self.checked_types.lock();
         if let Some(result) = checked.get(record_type) {
             return result.clone();
         }
@@ -415,7 +420,8 @@ impl<'a> RecordReader<'a> {
     /// Returns the partition that deduplicates a record and stores its dead letter. A retry must get the same
     /// result, even if the procedure has since switched between single- and multi-partition.
     fn partition_of(&self, set: &[u8]) -> Result<PartitionId, String> {
-        let (router, procedure) = (self.router, self.procedure);
+        let router = self.router;
+        let procedure = self.procedure;
         if procedure.kind == Kind::Anywhere {
             return Ok(self.home);
         }

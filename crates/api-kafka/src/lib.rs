@@ -91,7 +91,9 @@ impl KafkaPort {
 
     /// Stops reading requests. Producers still get responses to requests that were already read.
     pub fn close(&self) {
-        self.broker.lock().take().iter().for_each(|broker| broker.close());
+        for broker in self.broker.lock().take().iter() {
+            broker.close();
+        }
     }
 
     fn broker(&self) -> Option<Arc<KafkaBroker>> {

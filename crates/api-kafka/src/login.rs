@@ -118,7 +118,8 @@ impl Session {
                 ..SaslAuthenticateResponse::default()
             };
         };
-        let (security, origin) = (&self.broker.context.security, self.caller.origin);
+        let security = &self.broker.context.security;
+        let origin = self.caller.origin;
         let (step, outcome) = security.sasl_step(exchange, &request.auth_bytes.0, origin);
         match step {
             Step::Continue(bytes) => {

@@ -147,8 +147,10 @@ fn committed_partitions(topics: &Topics, committed: &[CommittedOffset]) -> Vec<O
 
 pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -> OffsetDeleteResponse {
     let failed = |error| OffsetDeleteResponse { error, ..OffsetDeleteResponse::default() };
-    let (group, last_commit) = (&request.group_id, broker.groups.last_commit());
-    let (mut calls, mut handles) = (SystemCalls::new(&broker.context.router), Vec::new());
+    let group = &request.group_id;
+    let last_commit = broker.groups.last_commit();
+    let mut calls = SystemCalls::new(&broker.context.router);
+    let mut handles = Vec::new();
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         // Yield between topics, because each check parses the subscriptions of all members.
@@ -161,7 +163,8 @@ pub(crate) async fn delete(broker: &KafkaBroker, request: OffsetDeleteRequest) -
         };
         let indexes = topic.partitions.iter().map(|part| part.partition_index);
         for index in indexes.clone().filter(|_| !error.is_error()) {
-            let (group, topic) = (group.clone(), topic.name.clone());
+            let group = group.clone();
+            let topic = topic.name.clone();
             match calls.add(None, &GroupDeleteOffset { group, topic, part: index }) {
                 Ok(handle) => handles.push(handle),
                 Err(_) => return failed(ErrorCode::CoordinatorNotAvailable),

@@ -122,7 +122,8 @@ async fn by_time(
     let page =
         system::call(&broker.context.router, home, LogFind { topic: topic.number(), part, time_us }).await?;
     let Some(found) = page.batches.into_iter().next() else { return Ok((-1, -1)) };
-    let (batch, first) = (found.batch.freeze(), page.bounds.first_offset);
+    let batch = found.batch.freeze();
+    let first = page.bounds.first_offset;
     Ok(find_in_batch(found.base_offset, batch, first, |time_ms| time_ms >= timestamp_ms).unwrap_or((-1, -1)))
 }
 
@@ -135,7 +136,8 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
     }
     if matches!(topic.content, Content::Stream(_)) {
         // Stream timestamps are monotonic, so use binary search.
-        let (mut low_ms, mut high_ms) = (0_i64, i64::MAX / 1000);
+        let mut low_ms = 0_i64;
+        let mut high_ms = i64::MAX / 1000;
         while high_ms - low_ms > 1 {
             let middle_ms = low_ms + (high_ms - low_ms) / 2;
             match by_time(broker, topic, part, middle_ms).await? {
@@ -145,7 +147,8 @@ async fn latest(broker: &KafkaBroker, topic: &Topic, part: i32) -> Result<(i64, 
         }
         return Ok((next - 1, low_ms));
     }
-    let (mut offset, mut best) = (first, (-1, -1));
+    let mut offset = first;
+    let mut best = (-1, -1);
     while offset < next {
         let call = topic.log_read(part, offset, 1 << 20);
         let page = system::call(&broker.context.router, Some(broker.data_partition(part)), call).await?;

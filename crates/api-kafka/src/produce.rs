@@ -130,7 +130,8 @@ pub(crate) async fn start(
     caller: &Caller,
     request: ProduceRequest,
 ) -> PendingProduce {
-    let (mut calls, received_us) = (SystemCalls::new(&broker.context.router), clock::stopwatch_us());
+    let mut calls = SystemCalls::new(&broker.context.router);
+    let received_us = clock::stopwatch_us();
     let mut budget = ProduceBudget::new(broker.context.memory_pool.reservation());
     let mut topics = Vec::with_capacity(request.topic_data.len());
     for data in request.topic_data {
@@ -141,7 +142,8 @@ pub(crate) async fn start(
         }
         let mut parts = Vec::with_capacity(data.partition_data.len());
         for part in data.partition_data {
-            let (index, mut spans) = (part.index, Spans::default());
+            let index = part.index;
+            let mut spans = Spans::default();
             let outcome = if let Err(denial) = &access {
                 Err(ProduceError::new(ErrorCode::TopicAuthorizationFailed, denial.to_string()))
             } else if !ACKS.contains(&request.acks) {
@@ -172,7 +174,8 @@ pub(crate) async fn start(
         topics.push((data.name, parts));
     }
     let thread = calls.thread_for_records();
-    let (results, latency) = (calls.submit(thread).await, broker.context.latency.clone());
+    let results = calls.submit(thread).await;
+    let latency = broker.context.latency.clone();
     PendingProduce {
         topics,
         results,
@@ -196,7 +199,8 @@ async fn add_partition_calls(
         return Err(ProduceError::new(ErrorCode::UnknownTopicOrPartition, "partition does not exist"));
     }
     let batch = single_batch(data.records)?;
-    let (mut append_time_ms, mut procedure_calls) = (None, 0);
+    let mut append_time_ms = None;
+    let mut procedure_calls = 0;
     let (calls, offset_call_index) = match &topic.content {
         Content::Stream(_) => {
             let text = format!("topic {} is read-only; only procedures can write to its stream", topic.name);

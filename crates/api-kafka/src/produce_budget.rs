@@ -43,7 +43,8 @@ impl ProduceBudget {
             return Err(too_large("decompressed", limits::KAFKA_REQUEST_PLAIN_BYTES_MAX));
         }
         self.reserve(0).await?;
-        let (mut limit, reserved) = (limits::KAFKA_INLINE_PLAIN_BYTES_MAX, self.memory.bytes());
+        let mut limit = limits::KAFKA_INLINE_PLAIN_BYTES_MAX;
+        let reserved = self.memory.bytes();
         let mut records = batch.records(limit);
         if matches!(records, Err(RecordsError::TooLarge { .. })) {
             limit = limits::KAFKA_PLAIN_BYTES_MAX;

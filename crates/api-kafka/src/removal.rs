@@ -108,7 +108,9 @@ async fn delete_offsets(broker: &KafkaBroker, removal: &Removal) -> Result<(), C
         loop {
             let call = GroupsDeleteTopic { after, topic: removal.name.clone() };
             let deleted = system::call(&broker.context.router, Some(partition), call).await?;
-            deleted.deleted.iter().for_each(|group| broker.groups.record_offsets_deleted(group, last_commit));
+            for group in deleted.deleted.iter() {
+                broker.groups.record_offsets_deleted(group, last_commit);
+            }
             let Some(last) = deleted.last else { break };
             after = last;
         }

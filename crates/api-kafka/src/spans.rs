@@ -26,7 +26,8 @@ impl Spans {
         mut records: Records,
     ) -> Spans {
         let Some(tracer) = &broker.context.tracer else { return Spans::default() };
-        let (registry, mut spans) = (broker.context.router.registry(), Vec::new());
+        let registry = broker.context.router.registry();
+        let mut spans = Vec::new();
         let text = |text: &str| Attribute::Text(text.to_string());
         while spans.len() < limits::SPANS_PER_BATCH_MAX
             && let Some(Ok(record)) = records.next_ref()

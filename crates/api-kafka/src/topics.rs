@@ -336,7 +336,8 @@ impl Topics {
             all.push(DeclaredTopic { topic, declaration });
             if takes_dead_letters {
                 let name = dead_letters_of(&def.name);
-                let (id, content) = (declared_id(&name), Content::Log { client_created: false });
+                let id = declared_id(&name);
+                let content = Content::Log { client_created: false };
                 let topic = Topic::new(&name, id, i32::from(partitions), content, Settings::default());
                 all.push(DeclaredTopic { topic, declaration: None });
             }
@@ -346,7 +347,8 @@ impl Topics {
 
     /// Returns a JSON topic for each built-in stream that is in use, unless another topic has its name.
     fn built_in(&self, registry: &Registry, configured: &[TopicConfig]) -> Vec<TopicDef> {
-        let (catalog, known) = (registry.catalog(), self.known.read());
+        let catalog = registry.catalog();
+        let known = self.known.read();
         let created = known.by_name.values().filter(|topic| !topic.is_declared()).map(|topic| &topic.name);
         let declared = catalog.topics.iter().map(|it| &it.name).chain(configured.iter().map(|it| &it.name));
         let mut streams = tollgate_rules::runtime::notifications::streams_in_use(registry.policies());
@@ -365,7 +367,8 @@ impl Topics {
     /// Adds a dead letter topic for each exported stream, with one partition per data partition.
     pub(crate) fn add_export_errors<'a>(&self, streams: impl Iterator<Item = &'a str>, partitions: u16) {
         for name in streams.map(export_errors_of) {
-            let (id, content) = (declared_id(&name), Content::Log { client_created: false });
+            let id = declared_id(&name);
+            let content = Content::Log { client_created: false };
             self.put(Topic::new(&name, id, i32::from(partitions), content, Settings::default()));
         }
     }

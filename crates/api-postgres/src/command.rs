@@ -121,7 +121,8 @@ fn sql_at(text: &str, at: Range<usize>) -> Sql {
 fn read(text: &str) -> Result<Command> {
     let mut tokens = Tokens::from_text(text);
     let Some(first) = tokens.rest.next() else { return Ok(Command::Empty) };
-    let (verb, tokens) = (main_keyword(text).unwrap_or(first).text.to_ascii_uppercase(), &mut tokens);
+    let verb = main_keyword(text).unwrap_or(first).text.to_ascii_uppercase();
+    let tokens = &mut tokens;
     let command = match verb.as_str() {
         "BEGIN" | "START" | "COMMIT" | "END" | "ROLLBACK" | "ABORT" | "SAVEPOINT" | "RELEASE" => {
             Command::Transaction(control(&verb, tokens)?)

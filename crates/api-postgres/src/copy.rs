@@ -75,7 +75,8 @@ impl CopyOptions {
         zone: &TimeZone,
     ) {
         let is_csv = self.format == CopyFormat::Csv;
-        let (delimiter, null) = (self.delimiter(), self.null());
+        let delimiter = self.delimiter();
+        let null = self.null();
         let mut text = Vec::new();
         for (position, (datum, sql_type)) in cells.enumerate() {
             out.extend((position > 0).then_some(delimiter));
@@ -93,7 +94,8 @@ impl CopyOptions {
     }
 
     fn write_csv(&self, out: &mut Vec<u8>, text: &[u8], delimiter: u8, null: &[u8]) {
-        let (quote, escape) = (self.quote(), self.escape());
+        let quote = self.quote();
+        let escape = self.escape();
         let is_special = |byte: &u8| [delimiter, quote, b'\n', b'\r'].contains(byte);
         // `\.` must be quoted, because COPY FROM treats it as the end-of-data marker.
         if !self.quotes_all && text != null && text != b"\\." && !text.iter().any(is_special) {

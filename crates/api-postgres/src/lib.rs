@@ -45,7 +45,8 @@ pub async fn serve(listener: TcpListener, context: Arc<PostgresContext>) {
         .error(&Error::fatal(code::TOO_MANY_CONNECTIONS, "too many connections (limits.connections)"));
     let reject_messages =
         RejectMessages { too_many_connections: too_many_connections.0.into(), ..RejectMessages::default() };
-    let (port, sessions) = (context.port.clone(), Arc::new(Sessions::default()));
+    let port = context.port.clone();
+    let sessions = Arc::new(Sessions::default());
     // The sender is dropped with this task, which signals all sessions to stop.
     let (_sender, service) = watch::channel(());
     let serve = move |client| connection(client, context.clone(), sessions.clone(), service.clone());

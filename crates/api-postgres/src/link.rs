@@ -86,7 +86,8 @@ impl Link {
                 Err(error) => return Err(self.reject(error).await),
             };
         // Read the start of the body first, so that a client cannot reserve memory just by sending a length.
-        let (mut body, first) = (Vec::new(), bytes.min(GUARANTEED_REQUEST_BYTES));
+        let mut body = Vec::new();
+        let first = bytes.min(GUARANTEED_REQUEST_BYTES);
         if (&mut self.stream).take(first as u64).read_to_end(&mut body).await? < first {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }

@@ -162,7 +162,8 @@ impl<'a> Reader<'a> {
 
     /// Reads a name. Its length is limited because the session retains it.
     fn name(&mut self, field: &str) -> Result<&'a str> {
-        let (name, limit) = (self.text(field)?, limits::POSTGRES_NAME_BYTES_MAX);
+        let name = self.text(field)?;
+        let limit = limits::POSTGRES_NAME_BYTES_MAX;
         if name.len() > limit {
             return Err(violation(format!("{field}: name must be at most {limit} bytes")));
         }

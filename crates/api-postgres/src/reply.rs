@@ -79,7 +79,9 @@ impl Replies {
         self.message(b'v', |out| {
             out.extend((3_i32 << 16).to_be_bytes());
             out.extend((options.len() as i32).to_be_bytes());
-            options.iter().for_each(|option| text(out, option));
+            for option in options.iter() {
+                text(out, option);
+            }
         });
     }
 
@@ -126,7 +128,9 @@ impl Replies {
         self.message(kind, |out| {
             out.push(format as u8);
             out.extend((columns as u16).to_be_bytes());
-            (0..columns).for_each(|_| out.extend((format as i16).to_be_bytes()));
+            for _ in 0..columns {
+                out.extend((format as i16).to_be_bytes());
+            }
         });
     }
 

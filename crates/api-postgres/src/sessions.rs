@@ -50,7 +50,8 @@ impl Sessions {
     pub(crate) fn register(self: &Arc<Sessions>, activity: Activity) -> Registration {
         let secret =
             i32::from_be_bytes(*clock::secret().first_chunk().expect("a secret has at least four bytes"));
-        let (cancellation, mut entries) = (Arc::new(Notify::new()), self.entries.lock());
+        let cancellation = Arc::new(Notify::new());
+        let mut entries = self.entries.lock();
         // IDs are random so that sessions from different nodes are unlikely to collide on the leader.
         let mut ids = std::iter::repeat_with(|| (clock::entropy() % i32::MAX as u64) as i32 + 1);
         let process = ids.find(|id| !entries.contains_key(id)).expect("the iterator is infinite");
@@ -86,7 +87,8 @@ impl Registration {
         let entry =
             entries.entry(key.process).or_insert(Entry { secret: key.secret, registrations: 0, ..own });
         entry.registrations += 1;
-        (self.key, self.cancellation) = (key, entry.cancellation.clone());
+        self.key = key;
+        self.cancellation = entry.cancellation.clone();
     }
 
     pub(crate) fn update(&self, change: impl FnOnce(&mut Activity)) {

@@ -127,7 +127,8 @@ impl Transaction {
             Control::RollbackTo(name) => {
                 let at = self.find(name)?;
                 self.marks.truncate(at + 1);
-                (*settings, self.has_failed) = (self.marks[at].settings.clone(), false);
+                *settings = self.marks[at].settings.clone();
+                self.has_failed = false;
                 "ROLLBACK"
             }
         };

@@ -129,7 +129,8 @@ fn out_of_range(name: &str) -> Error {
 }
 
 fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
-    let (mut reader, name) = (Reader(bytes), known.name);
+    let mut reader = Reader(bytes);
+    let name = known.name;
     let timestamp = |micros: i64| datetime::checked(micros.saturating_add(EPOCH_US)).map(Datum::Timestamp);
     let datum = match (known.sql_type, known.bytes) {
         (SqlType::Boolean, _) => Datum::Boolean(reader.array(name)? != [0]),
@@ -170,7 +171,10 @@ fn read_binary(bytes: &[u8], known: &PgType) -> Result<Datum> {
 /// Decodes a binary NUMERIC. Digits beyond its scale are dropped.
 fn read_numeric(reader: &mut Reader<'_>) -> Result<Numeric> {
     let mut field = || reader.int16("numeric");
-    let (count, weight, sign, scale) = (field()?, field()?, field()?, field()?);
+    let count = field()?;
+    let weight = field()?;
+    let sign = field()?;
+    let scale = field()?;
     let invalid = || Error::new(code::INVALID_BINARY, "invalid binary value for type numeric");
     let mut text = String::from(match sign {
         _ if count < 0 || scale < 0 => return Err(invalid()),
@@ -191,7 +195,9 @@ fn read_numeric(reader: &mut Reader<'_>) -> Result<Numeric> {
 fn read_array(bytes: &[u8], element: &PgType) -> Result<Datum> {
     let mut reader = Reader(bytes);
     let mut field = || reader.int32("array");
-    let (dimensions, _has_nulls, _element_oid) = (field()?, field()?, field()?);
+    let dimensions = field()?;
+    let _has_nulls = field()?;
+    let _element_oid = field()?;
     let (count, lower_bound) = match dimensions {
         0 => (0, 1),
         1 => (field()?, field()?),

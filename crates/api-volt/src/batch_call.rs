@@ -87,7 +87,8 @@ pub(crate) async fn submit(sink: &Arc<CallSink>, caller: &Caller, body: &[u8], r
         channel.map(|it| forwarded::Request::new(it, call.handle as u64, Some(volt::write_failures)));
     let (bytes, calls) = route_rows(&collector, id, &call, rows);
     let handles: Vec<i64> = calls.iter().map(|call| call.handle).collect();
-    let (bytes, shortage) = (Bytes::from(bytes), router.shortage());
+    let bytes = Bytes::from(bytes);
+    let shortage = router.shortage();
     let batch = Batch { sink: collector.clone(), received_us, bytes, calls, shortage };
     if !handles.is_empty()
         && let Err(rejection) = forwarded::scope(request, router.submit(batch, RunOn::Owner)).await
@@ -106,7 +107,8 @@ fn parameter_sets(params: &[u8]) -> Result<Vec<Vec<u8>>, String> {
     };
     let table = TableReader::new(table).map_err(|error| malformed(&error))?;
     if table.row_count() > limits::BATCH_CALLS_MAX {
-        let (rows, max) = (table.row_count(), limits::BATCH_CALLS_MAX);
+        let rows = table.row_count();
+        let max = limits::BATCH_CALLS_MAX;
         return Err(format!("batch call has {rows} rows, but the limit is {max}"));
     }
     let set = |row: Result<_, _>| -> Result<Vec<u8>, String> {
@@ -130,7 +132,8 @@ fn route_rows(
     rows: Vec<Vec<u8>>,
 ) -> (Vec<u8>, Vec<Call>) {
     let router = &collector.sink.context.router;
-    let (mut bytes, mut calls) = (Vec::new(), Vec::new());
+    let mut bytes = Vec::new();
+    let mut calls = Vec::new();
     for (mut set, handle) in rows.into_iter().zip(0..) {
         // Clearing `all_partitions` prevents `adapt` from replacing the row's partition key.
         let invocation = Invocation { params: &set, all_partitions: false, ..*batch };
@@ -191,7 +194,9 @@ impl ReplyCollector {
     /// Records response frames and failed rows, and sends the batch response once no row is pending.
     fn record(&self, mut frames: &[u8], failed: impl IntoIterator<Item = (i64, SystemError)>) {
         let mut results = self.results.lock();
-        failed.into_iter().for_each(|(row, error)| results.put(row, Err(error)));
+        for (row, error) in failed {
+            results.put(row, Err(error));
+        }
         while let Ok(Frame::Whole { body, rest }) = frame::split(frames) {
             frames = rest;
             let response = Response::read(body).expect("executors produce well-formed frames");

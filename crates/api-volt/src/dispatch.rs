@@ -85,7 +85,8 @@ impl Dispatcher {
                 Ok(call) => self.route_call(&call, &bytes, &mut last, &mut parsed),
                 Err(error) => match error.handle {
                     Some(handle) => {
-                        let (status, text) = (Status::UnexpectedFailure, error.to_string());
+                        let status = Status::UnexpectedFailure;
+                        let text = error.to_string();
                         parsed.malformed.push((handle, SystemError { status, text }));
                     }
                     None => return Err(io::Error::new(io::ErrorKind::InvalidData, error)),
@@ -112,7 +113,8 @@ impl Dispatcher {
             self.call_sink.reject(parsed.rejections);
         }
         if !self.calls.is_empty() {
-            let (sink, calls) = (self.call_sink.clone(), std::mem::take(&mut self.calls));
+            let sink = self.call_sink.clone();
+            let calls = std::mem::take(&mut self.calls);
             // The next read is likely to hold a similar number of calls.
             self.calls.reserve(calls.len().min(1024));
             let shortage = self.context.router.shortage();

@@ -137,7 +137,8 @@ mod tests {
             };
             let rest = [Value::Varchar("rest".into()), Value::BigInt(rng.random_range(0..9))];
             let values = [&[sent][..], &rest[..rng.random_range(0..3)]].concat();
-            let (params, partition) = (set(&values), rng.random_range(0..7));
+            let params = set(&values);
+            let partition = rng.random_range(0..7);
             let adapted = match with_key_of(&ring, partition, &key, &params).expect("valid parameter set") {
                 Adapted::AsSent => params,
                 Adapted::Replaced(params) => params,

@@ -102,7 +102,8 @@ async fn read_large_call(
     pool: &MemoryPool,
     sink: &ConnectionSink,
 ) -> io::Result<Option<(BytesMut, Reservation)>> {
-    let (length, mut memory) = (start.len() + missing, pool.reservation());
+    let length = start.len() + missing;
+    let mut memory = pool.reservation();
     let Err(error) = memory.resize(length).await else {
         return Ok(Some((read_large_frame(socket, start, length).await?, memory)));
     };

@@ -54,8 +54,8 @@ impl Relay {
         sink: Arc<ConnectionSink>,
         identity: ClientIdentity,
     ) -> Option<Relay> {
-        let (cluster, window) =
-            (context.cluster.clone()?, Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX)));
+        let cluster = context.cluster.clone()?;
+        let window = Arc::new(Semaphore::new(limits::FORWARDED_BYTES_MAX));
         Some(Relay {
             context,
             cluster,
@@ -110,7 +110,8 @@ impl Relay {
         let permit = window.await.expect("the window is never closed");
         let mut memory = self.context.memory_pool.reservation();
         memory.resize(bytes).await.map_err(|error| error.to_string())?;
-        let (registry, mut frames) = (self.context.router.registry(), Vec::with_capacity(length));
+        let registry = self.context.router.registry();
+        let mut frames = Vec::with_capacity(length);
         let mut calls = Vec::with_capacity(remote.len());
         for run in remote.chunk_by(|a, b| a.0.name == b.0.name) {
             let is_bounded =
@@ -134,7 +135,9 @@ impl Relay {
         // The frames count against the window and the memory pool until all their calls complete.
         let frames = attach_guard(frames.into(), (permit, memory));
         let mut rest = frames.clone();
-        calls.iter_mut().zip(remote).for_each(|(call, (_, frame))| call.frame = rest.split_to(frame.len()));
+        for (call, (_, frame)) in calls.iter_mut().zip(remote) {
+            call.frame = rest.split_to(frame.len());
+        }
         let (queue, _) = self.forwarder.get_or_insert_with(|| {
             let forwarder = Forwarder {
                 cluster: self.cluster.clone(),
@@ -152,7 +155,8 @@ impl Relay {
 
 /// Separates the frames that this node handles locally from the calls for the leader.
 fn split(mut bytes: &[u8]) -> (BytesMut, Vec<RemoteCall<'_>>) {
-    let (mut local, mut calls) = (BytesMut::new(), Vec::new());
+    let mut local = BytesMut::new();
+    let mut calls = Vec::new();
     while let Ok(Frame::Whole { body, rest }) = frame::split(bytes) {
         let whole = &bytes[..bytes.len() - rest.len()];
         match Invocation::read(body) {

@@ -86,7 +86,8 @@ impl Forwarder {
     }
 
     fn retain(&self, calls: Vec<ForwardedCall>) {
-        let (mut in_flight, now) = (self.in_flight.lock(), clock::now());
+        let mut in_flight = self.in_flight.lock();
+        let now = clock::now();
         for mut call in calls {
             call.ticket.running_since = Some(now);
             in_flight.insert(call.ticket.request(), call);
@@ -102,8 +103,11 @@ impl Forwarder {
     }
 
     async fn connect(&self) -> Result<(Stream, Upstream), NoRoute> {
-        let (mut receipts, since) = (Vec::new(), clock::now());
-        self.in_flight.lock().values().for_each(|call| receipts.extend_from_slice(call.ticket.receipts()));
+        let mut receipts = Vec::new();
+        let since = clock::now();
+        for call in self.in_flight.lock().values() {
+            receipts.extend_from_slice(call.ticket.receipts());
+        }
         loop {
             let (mut stream, upstream) =
                 self.cluster.open_upstream(Service::Volt, Some(&self.identity), &receipts, since).await?;
@@ -121,10 +125,12 @@ impl Forwarder {
     /// Uses one connection until no more responses are expected on it.
     async fn exchange(&self, stream: Stream, upstream: &Upstream, queue: &mut mpsc::Receiver<Calls>) {
         let (read, mut write) = stream.into_split();
-        let (is_draining, progress) = (watch::Sender::new(false), Notify::new());
+        let is_draining = watch::Sender::new(false);
+        let progress = Notify::new();
         let sending = async {
             self.send_calls(&mut write, queue, &is_draining).await?;
-            let (mut client, mut is_shut_down) = (self.client.clone(), false);
+            let mut client = self.client.clone();
+            let mut is_shut_down = false;
             while self.is_any_running(|_| true) {
                 tokio::select! {
                     () = progress.notified() => {}
@@ -173,7 +179,8 @@ impl Forwarder {
         queue: &mut mpsc::Receiver<Calls>,
         is_draining: &watch::Sender<bool>,
     ) -> io::Result<()> {
-        let (mut retained, now) = (Vec::new(), clock::now());
+        let mut retained = Vec::new();
+        let now = clock::now();
         for call in self.in_flight.lock().values_mut() {
             call.ticket.running_since = Some(now);
             retained.push(call.frame.clone());
@@ -202,13 +209,15 @@ impl Forwarder {
         is_draining: &watch::Sender<bool>,
         progress: &Notify,
     ) -> io::Result<()> {
-        let (mut buffer, mut is_closed) = (BytesMut::new(), false);
+        let mut buffer = BytesMut::new();
+        let mut is_closed = false;
         while !self.sink.is_closed() {
             buffer.reserve(limits::READ_BYTES / 4);
             if socket.read_buf(&mut buffer).await? == 0 {
                 break;
             }
-            let (mut frames, mut calls) = (self.sink.buffer(), 0);
+            let mut frames = self.sink.buffer();
+            let mut calls = 0;
             while let Ok(Frame::Whole { body, rest }) = frame::split(&buffer) {
                 let bytes = buffer.len() - rest.len();
                 match body.get(1..9).map(|mut handle| handle.get_i64()) {
@@ -244,9 +253,10 @@ impl Forwarder {
             in_flight.insert(request, call);
             return false;
         }
-        match call.ticket.has_committed() && has_failed() {
-            true => volt::write_failure(out, call.handle, &response_lost().into()),
-            false => write_reply(out, reply, call.handle),
+        if call.ticket.has_committed() && has_failed() {
+            volt::write_failure(out, call.handle, &response_lost().into())
+        } else {
+            write_reply(out, reply, call.handle)
         }
         true
     }
@@ -257,7 +267,8 @@ impl Forwarder {
             return;
         }
         let ending = self.cluster.resolve(upstream).await;
-        let (mut in_flight, mut frames) = (self.in_flight.lock(), Vec::new());
+        let mut in_flight = self.in_flight.lock();
+        let mut frames = Vec::new();
         let before = in_flight.len();
         in_flight.retain(|_, call| {
             match (call.ticket.end_attempt(ending), call.ticket.committed_reply()) {

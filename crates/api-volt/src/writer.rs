@@ -175,7 +175,8 @@ impl ConnectionSink {
 
     /// Queues an error response for each call handle.
     pub(crate) fn fail(&self, failures: impl IntoIterator<Item = (i64, SystemError)>) {
-        let (mut frames, mut calls) = (Vec::new(), 0);
+        let mut frames = Vec::new();
+        let mut calls = 0;
         for (handle, error) in failures {
             volt::write_failure(&mut frames, handle, &error);
             calls += 1;

@@ -28,7 +28,8 @@ pub fn merge(
     active: &Files,
     prefer: Option<Side>,
 ) -> Result<Files, Vec<String>> {
-    let (mut merged, mut conflicts) = (Files::new(), Vec::new());
+    let mut merged = Files::new();
+    let mut conflicts = Vec::new();
     for name in BTreeSet::from_iter(draft.keys().chain(active.keys())) {
         let text = match [base, draft, active].map(|files| files.get(name)) {
             [Some(base), Some(draft), Some(active)] => merge_text([base, draft, active], prefer).map(Some),
@@ -59,7 +60,8 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
     let lines = texts.map(|text| Vec::from_iter(text.split_inclusive('\n')));
     let [in_draft, in_active] = [1, 2].map(|side| align(&lines[0], &lines[side]));
     let unchanged = (0..lines[0].len()).filter_map(|line| Some([line, in_draft[line]?, in_active[line]?]));
-    let (mut merged, mut from) = (String::new(), [0; 3]);
+    let mut merged = String::new();
+    let mut from = [0; 3];
     for to in unchanged.chain([lines.each_ref().map(Vec::len)]) {
         let parts @ [base, draft, active] = [0, 1, 2].map(|side| &lines[side][from[side]..to[side]]);
         // Two rules that were added at the same position do not conflict.
@@ -77,26 +79,31 @@ fn merge_text(texts: [&String; 3], prefer: Option<Side>) -> Option<String> {
 /// Returns the index in `new` of each line of `old` that is in their longest common subsequence.
 fn align(old: &[&str], new: &[&str]) -> Vec<Option<usize>> {
     let prefix = old.iter().zip(new).take_while(|(a, b)| a == b).count();
-    let (old, new) = (&old[prefix..], &new[prefix..]);
+    let old = &old[prefix..];
+    let new = &new[prefix..];
     let suffix = old.iter().rev().zip(new.iter().rev()).take_while(|(a, b)| a == b).count();
-    let (rows, columns) = (old.len() - suffix, new.len() - suffix);
+    let rows = old.len() - suffix;
+    let columns = new.len() - suffix;
     let mut middle = vec![None; rows];
     if rows.saturating_mul(columns) <= ALIGNMENT_CELLS_MAX {
         let cell = |row: usize, column: usize| row * (columns + 1) + column;
         let mut lengths = vec![0_u16; cell(rows, columns) + 1];
         for row in (0..rows).rev() {
             for column in (0..columns).rev() {
-                lengths[cell(row, column)] = match old[row] == new[column] {
-                    true => lengths[cell(row + 1, column + 1)] + 1,
-                    false => lengths[cell(row + 1, column)].max(lengths[cell(row, column + 1)]),
+                lengths[cell(row, column)] = if old[row] == new[column] {
+                    lengths[cell(row + 1, column + 1)] + 1
+                } else {
+                    lengths[cell(row + 1, column)].max(lengths[cell(row, column + 1)])
                 };
             }
         }
-        let (mut row, mut column) = (0, 0);
+        let mut row = 0;
+        let mut column = 0;
         while row < rows && column < columns {
             if old[row] == new[column] {
                 middle[row] = Some(prefix + column);
-                (row, column) = (row + 1, column + 1);
+                row = row + 1;
+                column = column + 1;
             } else if lengths[cell(row + 1, column)] >= lengths[cell(row, column + 1)] {
                 row += 1;
             } else {

@@ -126,7 +126,8 @@ impl<'a> Archive<'a> {
     pub fn reusable_files(&self, progress: &mut dyn Progress) -> Result<ExistingFiles> {
         let newest = self.newest_files();
         progress.begin("checking", newest.iter().map(StoredFile::bytes).sum());
-        let (mut files, mut corrupt) = (BTreeMap::new(), BTreeMap::new());
+        let mut files = BTreeMap::new();
+        let mut corrupt = BTreeMap::new();
         for file in newest {
             let intact = self.intact_prefix(file, &mut corrupt, progress)?;
             files.insert(file.name.clone(), intact);
@@ -193,7 +194,9 @@ impl<'a> Archive<'a> {
 
     fn fingerprint(&self, file: &StoredFile) -> Result<u32> {
         let mut read_at = |at: u64, buffer: &mut [u8]| {
-            let (mut wanted, mut before, mut end) = (Vec::new(), 0, 0);
+            let mut wanted = Vec::new();
+            let mut before = 0;
+            let mut end = 0;
             for (name, piece) in file.named_pieces() {
                 if end + piece.bytes <= at {
                     before += piece.bytes;
@@ -216,7 +219,8 @@ impl<'a> Archive<'a> {
 
     /// Reads a data file and returns whether it has the size and checksum that its snapshot expects.
     pub(crate) fn check_data_file(&self, file: &StoredFile, expected: &DataFile) -> io::Result<bool> {
-        let (mut pieces, mut crc) = (self.read(file), 0);
+        let mut pieces = self.read(file);
+        let mut crc = 0;
         while let Some(content) = pieces.next_piece()? {
             crc = crc32c::crc32c_append(crc, &content);
         }

@@ -84,7 +84,8 @@ impl<'a> Restorable<'a> {
         options: Repartition,
         progress: &mut dyn Progress,
     ) -> Result<(Contents, Vec<String>)> {
-        let (staging, mut warnings) = (data_dir.join(STAGING), Vec::new());
+        let staging = data_dir.join(STAGING);
+        let mut warnings = Vec::new();
         let contents = Self::create_directory(data_dir, options.partitions, || {
             self.write_files(&staging, progress)?;
             warnings = options.run(&offline::recover(&staging, self.partitions())?, data_dir, progress)?;
@@ -175,7 +176,9 @@ impl<'a> Restorable<'a> {
     fn write_log(&self, directory: &Path, progress: &mut dyn Progress) -> Result<()> {
         let mut writer = offline::create_log(directory)?;
         writer.append(&LogBatch { groups: vec![self.plan.start_record().clone()] })?;
-        let (mut log, mut outcome, mut reached) = (CopiedLog::default(), Ok(()), 0);
+        let mut log = CopiedLog::default();
+        let mut outcome = Ok(());
+        let mut reached = 0;
         for file in &self.source.segments {
             let mut visit = |sequence, parts: Vec<GroupAppend>| {
                 reached = sequence;
@@ -210,7 +213,9 @@ fn plan(
 ) -> Result<(Result<Plan, TimelineError>, Vec<String>)> {
     let files = source.segments.iter().chain(&source.snapshots).chain(source.data_files.values());
     progress.begin("checking", files.map(|file| file.bytes()).sum());
-    let (mut snapshots, mut corrupt, mut unavailable) = (Vec::new(), Vec::new(), None);
+    let mut snapshots = Vec::new();
+    let mut corrupt = Vec::new();
+    let mut unavailable = None;
     let mut verified = BTreeSet::new();
     for file in &source.snapshots {
         match check_snapshot(archive, source, file, &mut verified, progress) {

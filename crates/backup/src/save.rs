@@ -101,9 +101,11 @@ pub fn run(
     let end = read_frame(copy.response, 0);
     end.context("the node's response is incomplete; run the command again to resume")?;
     verify(&archive, &backup, &offer, progress)?;
-    let (taken_us, bytes) = (backup.taken_us, backup.files.iter().map(StoredFile::bytes).sum());
+    let taken_us = backup.taken_us;
+    let bytes = backup.files.iter().map(StoredFile::bytes).sum();
     let pruning_error = archive.add(backup)?.map(|error| format!("{error:#}"));
-    let (backups, oldest_us) = (archive.backups().len(), archive.backups()[0].taken_us);
+    let backups = archive.backups().len();
+    let oldest_us = archive.backups()[0].taken_us;
     let corrupt = describe_repairs(&archive, &reusable.corrupt);
     Ok(BackupSummary { taken_us, bytes, new_bytes, backups, oldest_us, corrupt, pruning_error })
 }
@@ -125,7 +127,8 @@ fn describe_repairs(archive: &Archive<'_>, corrupt: &BTreeMap<String, String>) -
 
 /// Checks that the offer is well formed and belongs to the same database as the existing backups.
 fn validate_offer(offer: &Offer, newest: Option<&Manifest>, target: &dyn Target) -> Result<()> {
-    let (version, known) = (offer.version, tollgate_cluster::FORMAT_VERSION);
+    let version = offer.version;
+    let known = tollgate_cluster::FORMAT_VERSION;
     ensure!(
         version == known,
         "the node uses backup protocol version {version}, but this binary supports {known}; use the same \
@@ -154,7 +157,8 @@ struct FileCopier<'a> {
 
 impl FileCopier<'_> {
     fn file(&mut self, offered: &OfferedFile) -> Result<StoredFile> {
-        let (file, from) = (&offered.file, offered.from);
+        let file = &offered.file;
+        let from = offered.from;
         let reusable = self.reusable.get(file.name.as_str()).filter(|reusable| reusable.bytes() == from);
         let pieces = match reusable {
             _ if from == 0 => Vec::new(),
@@ -219,7 +223,8 @@ fn verify(
     };
     progress.begin("checking", backup.files.iter().filter(is_new).map(StoredFile::bytes).sum());
     let mut log = CopiedLog::default();
-    let (data_files, mut expected) = (backup.data_files(), BTreeMap::new());
+    let data_files = backup.data_files();
+    let mut expected = BTreeMap::new();
     let has_new_data = data_files.values().any(is_new);
     for file in backup.segments().chain(backup.snapshots()).chain(data_files.values().copied()) {
         let is_snapshot = snapshot::parse_file_name(&file.name).is_some();

@@ -84,7 +84,8 @@ impl Source {
             if !covers(start, partitions, &positions) {
                 continue;
             }
-            let (mut offered, mut files) = (Vec::new(), BTreeMap::new());
+            let mut offered = Vec::new();
+            let mut files = BTreeMap::new();
             for segment in &log.segments {
                 let name = log::segment_file_name(segment.number);
                 offered.push(offer(name.clone(), &segment.file, segment.bytes, &existing)?);

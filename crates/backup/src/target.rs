@@ -41,7 +41,8 @@ pub(crate) fn in_parallel<I: Sync, O: Send>(
     items: &[I],
     request: impl Fn(&I) -> O + Sync,
 ) -> Vec<O> {
-    let (mut outcomes, request) = (Vec::with_capacity(items.len()), &request);
+    let mut outcomes = Vec::with_capacity(items.len());
+    let request = &request;
     for chunk in items.chunks(target.parallel_requests()) {
         std::thread::scope(|scope| {
             let others: Vec<_> = chunk[1..].iter().map(|item| scope.spawn(move || request(item))).collect();

@@ -64,7 +64,8 @@ pub fn reader_of(context: MaskContext<'_>, policy: &Policy) -> Option<&'static d
 
 /// Runs one step. Each source gets an equal share of the rows, so the busiest one ends the step's time range.
 pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<ActivityStep, Abort> {
-    let (store, event) = (events.store, &events.policy.event);
+    let store = events.store;
+    let event = &events.policy.event;
     let reader = events.reader.ok_or_else(|| Abort::user("the policy's procedure has no event reader"))?;
     let (name, sources) = reader.sources(store);
     let indexes = &store.catalog().table(event.table).indexes;
@@ -73,9 +74,12 @@ pub(crate) fn count(events: &Events<'_>, call: &ActivityCount) -> Result<Activit
     // Only the columns that the reader declares are checked for personal data.
     let is_shown = |money: &usize| reader.columns_shown().contains(&(reader.table(), &event.names[*money]));
     let money = event.money.filter(is_shown).map(ColumnSource::Value);
-    let (stores, mut from_us, mut rows) = ([store], call.from_us, Vec::new());
+    let stores = [store];
+    let mut from_us = call.from_us;
+    let mut rows = Vec::new();
     for (source, key) in sources.iter().enumerate() {
-        let (limit, mut last_us) = (rows.len() + STEP_ROWS.div_ceil(sources.len()), call.before_us);
+        let limit = rows.len() + STEP_ROWS.div_ceil(sources.len());
+        let mut last_us = call.before_us;
         let timeline = Timeline { stores: &stores, table: event.table, index, key };
         timeline.visit(call.before_us.saturating_sub(1), |row| {
             let at_us = events.time_of(row);

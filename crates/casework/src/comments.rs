@@ -147,7 +147,9 @@ impl Thread {
         body: &str,
         is_public: bool,
     ) -> Result<(), Abort> {
-        let (mut rows, at, is_comment) = (self.rows(tx), tx.now_us(), kind == CommentKind::Comment);
+        let mut rows = self.rows(tx);
+        let at = tx.now_us();
+        let is_comment = kind == CommentKind::Comment;
         // IDs derive from the time, so that a retried deletion cannot hit a later comment.
         let serial = rows.last().map_or(at, |last| at.max(last.serial() + 1));
         rows.retain(|row| row.kind() == kind as i8);
@@ -199,16 +201,20 @@ fn with_thread(
     };
     let tx = &mut tx.partition(partition);
     change(&thread, tx)?;
-    let comments = Vec::from_iter(thread.rows(tx).into_iter().filter_map(|row| {
-        Some(Comment {
-            id: row.serial(),
-            at: iso(row.at()),
-            author: row.author().into(),
-            kind: *[CommentKind::Comment, Assigned, Released, Verdict].get(row.kind() as usize)?,
-            text: row.body().into(),
-            public: row.is_public() != 0,
+    let comments: Vec<_> = thread
+        .rows(tx)
+        .into_iter()
+        .filter_map(|row| {
+            Some(Comment {
+                id: row.serial(),
+                at: iso(row.at()),
+                author: row.author().into(),
+                kind: *[CommentKind::Comment, Assigned, Released, Verdict].get(row.kind() as usize)?,
+                text: row.body().into(),
+                public: row.is_public() != 0,
+            })
         })
-    }));
+        .collect();
     Ok(Some(CommentThread { comments, pack: thread.pack }))
 }
 

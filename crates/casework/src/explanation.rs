@@ -204,7 +204,8 @@ fn remarks(
     decision: &StoredDecision<'_>,
     hits: &[&Rule],
 ) -> Vec<String> {
-    let (&ObservedEvent { event, at_us, observations }, evaluation) = (observed, &decision.evaluation);
+    let &ObservedEvent { event, at_us, observations } = observed;
+    let evaluation = &decision.evaluation;
     let is_hit = |rule: &Rule| has_hit(rule, evaluation);
     let deciding = hits.iter().copied().fold(None, Rule::deciding);
     let deciding = deciding.filter(|rule| rule.action.as_deref() == Some(&evaluation.action));
@@ -371,7 +372,7 @@ fn has_hit(rule: &Rule, evaluation: &Evaluation<'_>) -> bool {
 
 /// Returns the matched rules and their conflict resolution.
 fn hits_of<'p>(policy: &'p Policy, evaluation: &Evaluation<'_>) -> (Vec<&'p Rule>, Resolution<'p>) {
-    let hits = Vec::from_iter(policy.logic.rules.iter().filter(|rule| has_hit(rule, evaluation)));
+    let hits: Vec<_> = policy.logic.rules.iter().filter(|rule| has_hit(rule, evaluation)).collect();
     let resolution = precedence::resolve(&policy.logic, hits.iter().copied(), evaluation.outcome);
     (hits, resolution)
 }
@@ -385,10 +386,8 @@ pub fn effective_reasons_for(policy: &Policy, decision: &StoredDecision<'_>) -> 
     {
         return None;
     }
-    let (event, observations) = (
-        decision.event_for(&policy.event),
-        Observations::decode(&policy.logic.program, &decision.observations).ok()?,
-    );
+    let event = decision.event_for(&policy.event);
+    let observations = Observations::decode(&policy.logic.program, &decision.observations).ok()?;
     let (hits, resolution) = hits_of(policy, evaluation);
     let observed = ObservedEvent { event: &event, at_us: decision.at_us, observations: &observations };
     budget::limit(LIST_ENTRY_STEPS, || effective_reasons(policy, &observed, evaluation, &hits, resolution))
@@ -418,10 +417,8 @@ fn effective_reasons(
     if formula.is_none() && others.is_empty() && (!lacks_reason || evaluation.reasons.is_empty()) {
         return None;
     }
-    let (mut effective_reasons, mut write) = (
-        Texts::default(),
-        policy.logic.program.text_writer(observed.event, observed.at_us, observed.observations),
-    );
+    let mut effective_reasons = Texts::default();
+    let mut write = policy.logic.program.text_writer(observed.event, observed.at_us, observed.observations);
     effective_reasons.fill(supporting.into_iter(), |rule, out| match rule.reason {
         Some(reason) => write(reason, out),
         None => out.push_str(&rule.name),
@@ -547,7 +544,8 @@ pub fn past_event(policy: &Policy, catalog: &Catalog, past: &PastEvent) -> Optio
         shown.id = past.id.clone();
     }
     if let Some(record) = &past.record {
-        (shown.what, shown.values) = (Some(record.summary.clone()), record.values.clone());
+        shown.what = Some(record.summary.clone());
+        shown.values = record.values.clone();
     }
     if let Some(decision) = &decision_of(past) {
         let evaluation = &decision.evaluation;
@@ -584,7 +582,9 @@ fn decision_of(past: &PastEvent) -> Option<StoredDecision<'_>> {
 
 /// Explains an event that a custom procedure decided.
 pub fn explain_recorded(policy: &Arc<Policy>, past: &PastEvent) -> Option<DecisionExplanation> {
-    let (id, decision, record) = (DecisionId::default(), decision_of(past)?, past.record.as_ref()?);
+    let id = DecisionId::default();
+    let decision = decision_of(past)?;
+    let record = past.record.as_ref()?;
     let explained = match record.failed_check {
         None => explain(&id, &decision, policy),
         Some(_) => DecisionExplanation { rules: Vec::new(), ..outline(&id, &decision, policy) },

@@ -252,7 +252,10 @@ impl Events<'_> {
     ) -> (Vec<RowRef<'k>>, Option<i64>) {
         let limit = (call.limit as usize).clamp(1, DECISIONS_MAX);
         let takes_all = call.outcomes == outcome_bits(Outcome::ALL);
-        let (mut rows, mut scanned, mut last_us, mut next_page_us) = (Vec::new(), 0, call.before_us, None);
+        let mut rows = Vec::new();
+        let mut scanned = 0;
+        let mut last_us = call.before_us;
+        let mut next_page_us = None;
         self.visit(entity, key, call.before_us.saturating_sub(1), |row| {
             let at_us = self.time_of(row);
             let is_full = rows.len() >= limit && at_us != last_us || rows.len() >= DECISIONS_MAX;
@@ -263,7 +266,8 @@ impl Events<'_> {
             if takes_all || call.outcomes & outcome_bits([self.action(row).1]) != 0 {
                 rows.push(row);
             }
-            (scanned, last_us) = (scanned + 1, at_us);
+            scanned = scanned + 1;
+            last_us = at_us;
             true
         });
         (rows, next_page_us)
@@ -315,7 +319,8 @@ impl Events<'_> {
             own.or_else(|| parse_id(&self.column(row, ColumnSource::Output(OutputField::Id))?.to_string()));
         let Some(id) = id else { return self.find_decision_by_time(row) };
         // A bulk-loaded row may share its ID with another customer's event.
-        let (home, key) = (self.policy.home(), self.column(row, ColumnSource::Value(self.policy.home())));
+        let home = self.policy.home();
+        let key = self.column(row, ColumnSource::Value(self.policy.home()));
         let has_same_key = |decision: &StoredDecision<'_>| {
             !decision.has_column(&self.policy.event, home)
                 || decision.event_for(&self.policy.event).get(home) == key.as_ref()
@@ -335,7 +340,8 @@ impl Events<'_> {
         &self,
         row: RowRef<'_>,
     ) -> Result<Option<(DecisionId, StoredDecision<'static>)>, Abort> {
-        let (policy, at_us) = (self.policy, self.time_of(row));
+        let policy = self.policy;
+        let at_us = self.time_of(row);
         let table = policy.sources.system_tables.table_id(TollgateDecisions::ID);
         for stored_decision in decisions_in_range(self.store, table, at_us..at_us.saturating_add(1)) {
             let decision = StoredDecision::read(stored_decision.decision())?;
@@ -370,15 +376,18 @@ impl Events<'_> {
             decision.write(&mut bytes);
             Bytes::from(bytes)
         });
-        let (at_us, row) = (self.time_of(row), row.into());
+        let at_us = self.time_of(row);
+        let row = row.into();
         PastEvent { at_us, row, decision, id: None, record: None, has_different_outcome: false }
     }
 
     /// Reconstructs the decision for a custom procedure's event. Unless `explains` is set, only events that
     /// the rules declined are reevaluated.
     pub(crate) fn recorded(&self, reader: &dyn EventReader, row: RowRef<'_>, explains: bool) -> PastEvent {
-        let (policy, at_us) = (self.policy, self.time_of(row));
-        let (outcome, record) = (reader.outcome(row), reader.record(self.store, row));
+        let policy = self.policy;
+        let at_us = self.time_of(row);
+        let outcome = reader.outcome(row);
+        let record = reader.record(self.store, row);
         if outcome == Outcome::None {
             return PastEvent { record: Some(record), ..self.plain(row, None) };
         }
@@ -388,7 +397,8 @@ impl Events<'_> {
         let ordinal = self.rows_at(key, at_us).iter().position(|other| is_same(*other, row)).unwrap_or(0);
         let id = format!("{}:{key}:{at_us}:{ordinal}", policy.trigger.procedure);
         let mut evaluation = bare_evaluation(outcome, record.failed_check.clone());
-        let (mut observations, mut has_different_outcome) = (Vec::new(), false);
+        let mut observations = Vec::new();
+        let mut has_different_outcome = false;
         let needs_reasons = outcome != Outcome::Accept && self.can_reevaluate();
         if record.failed_check.is_none() && (explains || needs_reasons) {
             let current = StoreInputs::new(&policy.sources, self.current, &event);
@@ -400,7 +410,8 @@ impl Events<'_> {
                     buffers.observations.encode(&mut observations);
                     has_different_outcome = is_declined(reevaluated.outcome) != is_declined(outcome);
                     if !has_different_outcome {
-                        (evaluation.rules, evaluation.reasons) = (reevaluated.rules, reevaluated.reasons);
+                        evaluation.rules = reevaluated.rules;
+                        evaluation.reasons = reevaluated.reasons;
                     } else if is_declined(outcome) {
                         evaluation
                             .reasons

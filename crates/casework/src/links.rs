@@ -120,7 +120,8 @@ impl<'a> LinkSearch<'a> {
         self.indexes.insert((entity_type.clone(), key.clone()), self.nodes.len());
         self.level.insert(self.nodes.len(), BTreeMap::new());
         let depth = parent.map_or(0, |parent| self.nodes[parent].depth + 1);
-        let (totals, neighbors) = (EntityTotals::empty(), BTreeMap::new());
+        let totals = EntityTotals::empty();
+        let neighbors = BTreeMap::new();
         self.nodes.push(EntityNode {
             entity_type,
             key,
@@ -136,7 +137,9 @@ impl<'a> LinkSearch<'a> {
     /// Returns the scans of the current level.
     pub fn scans(&self) -> Vec<LinkScan<'a>> {
         let rows_max = if self.nodes.len() == 1 { SCAN_ROWS_MAX } else { NODE_ROWS_MAX };
-        let (distinct, mut pairs, mut scans) = (distinct_events(self.sources), BTreeSet::new(), Vec::new());
+        let distinct = distinct_events(self.sources);
+        let mut pairs = BTreeSet::new();
+        let mut scans = Vec::new();
         for source in self.sources {
             let others = self.sources.iter().filter(|other| {
                 other.policy.id.full_name == source.policy.id.full_name
@@ -145,10 +148,15 @@ impl<'a> LinkSearch<'a> {
             });
             let others = Vec::from_iter(others.map(|other| other.name().to_string()));
             let adds_totals = distinct.iter().any(|first| std::ptr::eq(*first, source));
-            let nodes = Vec::from_iter(self.level.keys().copied().filter(|index| {
-                let node = &self.nodes[*index];
-                node.entity_type == source.name() && source.key(&node.key).is_some()
-            }));
+            let nodes: Vec<_> = self
+                .level
+                .keys()
+                .copied()
+                .filter(|index| {
+                    let node = &self.nodes[*index];
+                    node.entity_type == source.name() && source.key(&node.key).is_some()
+                })
+                .collect();
             for nodes in nodes
                 .chunks((SCAN_ROWS_MAX / rows_max) as usize)
                 .filter(|_| adds_totals || !others.is_empty())
@@ -207,7 +215,9 @@ impl<'a> LinkSearch<'a> {
         }
         // Small groups are the strongest evidence, so they get the available nodes first.
         groups.sort_by_key(|(_, entity_type, keys)| (!self.is_customer(entity_type), keys.len()));
-        groups.into_iter().for_each(|(index, entity_type, keys)| self.expand(index, entity_type, keys));
+        for (index, entity_type, keys) in groups {
+            self.expand(index, entity_type, keys);
+        }
         for (index, neighbors) in level {
             for (other, node) in self.nodes.iter().enumerate() {
                 if let Some(events) = neighbors.get(&node.entity_type).and_then(|keys| keys.get(&node.key)) {
@@ -248,7 +258,9 @@ impl<'a> LinkSearch<'a> {
                 "Some entities of type {entity_type} are omitted, because there are too many."
             ));
         }
-        new.into_iter().take(limit).for_each(|(_, id)| self.add_node(id, Some(index)));
+        for (_, id) in new.into_iter().take(limit) {
+            self.add_node(id, Some(index));
+        }
     }
 
     pub fn finish(self) -> EntityGraph {

@@ -64,9 +64,12 @@ pub struct ListDeclaration {
 impl CaseworkOverview {
     /// Collects the declarations of the active packs.
     pub fn of(context: MaskContext<'_>) -> CaseworkOverview {
-        let (mut queues, mut ledgers, mut lists) = (Vec::new(), BTreeMap::new(), Vec::new());
+        let mut queues = Vec::new();
+        let mut ledgers = BTreeMap::new();
+        let mut lists = Vec::new();
         for policy in context.policies.iter() {
-            let (id, event) = (&policy.id, &policy.event);
+            let id = &policy.id;
+            let event = &policy.event;
             queues.extend(policy.outputs.reviews_per_day.map(|a_day| ReviewQueueDeclaration {
                 pack: id.pack.clone(),
                 policy: id.name.clone(),

@@ -76,7 +76,8 @@ struct ActivityMetadata {
 
 impl PolicyMetadata {
     pub(crate) fn of(context: MaskContext<'_>, policy: &Policy) -> PolicyMetadata {
-        let (event, reader) = (&policy.event, reader_of(context, policy));
+        let event = &policy.event;
+        let reader = reader_of(context, policy);
         let action = |action: &str, outcome| ActionMetadata {
             action: action.to_string(),
             outcome: outcome_name(outcome).to_string(),

@@ -79,8 +79,8 @@ impl<'a, 's> Queue<'a, 's> {
         reviewer: Option<&str>,
         count: usize,
     ) -> Vec<ReviewLocation> {
-        let (table, mut found) =
-            (self.policy.sources.system_tables.table_id(TollgateReviews::ID), Vec::new());
+        let table = self.policy.sources.system_tables.table_id(TollgateReviews::ID);
+        let mut found = Vec::new();
         for (partition, store) in self.partitions.stores().into_iter().enumerate() {
             let rows =
                 IndexKey::of(&self.policy.id.full_name).state(state as i8).rows(store, table, 0, after_us);
@@ -181,7 +181,8 @@ impl<'a, 's> Queue<'a, 's> {
 
 /// Returns a review, if it exists.
 pub(crate) fn render(policy: &Arc<Policy>, tx: &Tx<'_>, id: &DecisionId) -> Result<Option<Review>, Abort> {
-    let (read, decision) = (tx.read(), policy.sources.system_tables.decision(tx.store(), id)?);
+    let read = tx.read();
+    let decision = policy.sources.system_tables.decision(tx.store(), id)?;
     let Some(row) = read.tollgate_reviews().get(id) else { return Ok(None) };
     let values = decision.as_ref().map(|decision| decision.event_for(&policy.event));
     Ok(Some(Review {

@@ -148,7 +148,8 @@ impl<'a> AggregateState<'a> {
         budget::charge(SEEK_STEPS);
         let state = AggregateState::new(aggregate, scope)?;
         let until_us = state.range.until_us;
-        let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
+        let entity = usize::from(aggregate.entity);
+        let history = usize::from(aggregate.history);
         let mut scan = LimitedScan::new(aggregate, state, scope.code.scan_limit());
         scope.source.visit_history(entity, history, until_us, &mut |row| scan.add(row));
         scan.finish()
@@ -271,7 +272,9 @@ impl<'a> AggregateState<'a> {
                 element.is_none_or(|element| self.sum.add(&element) || self.record_failure(NoValue::Overflow))
             }
             Reducer::Deviation | Reducer::Percentile(_) => {
-                element.iter().for_each(|element| self.sample.add(element));
+                for element in element.iter() {
+                    self.sample.add(element);
+                }
                 true
             }
             Reducer::Least => self.update_extreme(element, Ordering::Less),

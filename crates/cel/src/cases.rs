@@ -44,7 +44,8 @@ pub(crate) fn cases(code: &Code, condition: NodeId, is_negated: bool) -> Option<
         Node::Bool(boolean) => Some(if *boolean != is_negated { vec![Vec::new()] } else { Vec::new() }),
         Node::Not(operand) => cases(code, *operand, !is_negated),
         Node::And(left, right) | Node::Or(left, right) => {
-            let (left, right) = (cases(code, *left, is_negated)?, cases(code, *right, is_negated)?);
+            let left = cases(code, *left, is_negated)?;
+            let right = cases(code, *right, is_negated)?;
             if matches!(code.node(condition), Node::Or(..)) != is_negated {
                 let either = [left, right].concat();
                 return (either.len() <= CASES_MAX).then_some(either);

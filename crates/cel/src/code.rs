@@ -303,7 +303,9 @@ impl Code {
     /// Renumbers the queries. `order` lists the current IDs in their new order.
     pub(crate) fn reorder_queries(&mut self, order: &[usize]) {
         let mut new_ids = vec![0; order.len()];
-        order.iter().enumerate().for_each(|(id, query)| new_ids[*query] = id as QueryId);
+        for (id, query) in order.iter().enumerate() {
+            new_ids[*query] = id as QueryId;
+        }
         self.queries = order.iter().map(|query| self.queries[*query]).collect();
         for node in &mut self.nodes {
             if let Node::Observed(query) = node {
@@ -494,7 +496,8 @@ pub(crate) fn reachable(
     mut pending: Vec<NodeId>,
     mut follow: impl FnMut(NodeId, &mut Vec<NodeId>),
 ) -> Vec<NodeId> {
-    let (mut visited, mut found) = (FxHashSet::default(), Vec::new());
+    let mut visited = FxHashSet::default();
+    let mut found = Vec::new();
     while let Some(id) = pending.pop() {
         if visited.insert(id) {
             found.push(id);

@@ -161,11 +161,16 @@ impl<'r, 'a> PrefixSums<'r, 'a> {
 
     #[inline(always)]
     fn add(&mut self, number: impl Fn(&RowRef<'_>) -> i128) {
-        let (mut total, mut passed, mut overflows) = (0_i128, self.passed, false);
+        let mut total = 0_i128;
+        let mut passed = self.passed;
+        let mut overflows = false;
         for (slot, row) in self.totals[1..].iter_mut().zip(self.rows) {
             let (sum, overflow) =
                 total.overflowing_add(std::hint::select_unpredictable(passed & 1 == 1, number(row), 0));
-            (*slot, total, passed, overflows) = (sum, sum, passed >> 1, overflows | overflow);
+            *slot = sum;
+            total = sum;
+            passed = passed >> 1;
+            overflows = overflows | overflow;
         }
         self.overflows = overflows;
     }

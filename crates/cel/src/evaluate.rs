@@ -521,7 +521,8 @@ pub(crate) fn column(row: RowRef<'_>, location: ColumnLocation, kind: Kind) -> O
             Scalar::float(f64::from_bits(row.integer(offset as usize, 8) as u64))
         }
         (ColumnLocation::Fixed { offset, .. }, Kind::Decimal) => {
-            let (low, high) = (row.integer(offset as usize, 8), row.integer(offset as usize + 8, 8));
+            let low = row.integer(offset as usize, 8);
+            let high = row.integer(offset as usize + 8, 8);
             let unscaled = i128::from(high) << 64 | i128::from(low as u64);
             (unscaled != NULL_DECIMAL).then_some(Scalar::Decimal(Decimal(unscaled)))
         }

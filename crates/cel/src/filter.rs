@@ -148,7 +148,8 @@ impl Filter {
                 Some(Filter::Decimal { offset: *offset as usize, operator, operand })
             }
             (ColumnLocation::Fixed { offset, width }, Kind::Integer | Kind::Time | Kind::Duration) => {
-                let (offset, width) = (*offset as usize, usize::from(*width));
+                let offset = *offset as usize;
+                let width = usize::from(*width);
                 Some(match code.node(operand) {
                     Node::Integer(number) => {
                         Filter::Between { offset, width, limits: Limits::new(width, operator, *number) }

@@ -24,7 +24,9 @@ impl Formula {
         let mut compiler = Compiler::new(names);
         let id = compiler.value(text)?;
         let program = compiler.finish();
-        let (code, mut variables, mut reads_clock) = (program.code(), Vec::new(), false);
+        let code = program.code();
+        let mut variables = Vec::new();
+        let mut reads_clock = false;
         for node in code.ids() {
             match code.node(node) {
                 Node::Variable(index) => variables.push(usize::from(*index)),

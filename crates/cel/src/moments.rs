@@ -86,7 +86,8 @@ impl Moments {
     }
 
     pub(crate) fn merge(&mut self, other: &Moments) {
-        (self.sum, self.squares) = (self.sum.plus(other.sum), self.squares.plus(other.squares));
+        self.sum = self.sum.plus(other.sum);
+        self.squares = self.squares.plus(other.squares);
     }
 
     /// Returns the sum, average or standard deviation of `count` values of type `kind`.

@@ -71,9 +71,11 @@ impl Program {
                     matches!(aggregate.reducer, Reducer::Sum | Reducer::Average | Reducer::Deviation)
                 })
                 .and_then(|aggregate| aggregate.element);
-            pending.push((aggregate, Vec::from_iter(parts.into_iter().filter(is_product).chain(summand))));
+            pending
+                .push((aggregate, parts.into_iter().filter(is_product).chain(summand).collect::<Vec<_>>()));
         }
-        let (mut amounts, mut followed) = (FxHashSet::default(), FxHashSet::default());
+        let mut amounts = FxHashSet::default();
+        let mut followed = FxHashSet::default();
         while let Some((aggregate, roots)) = pending.pop() {
             for id in reachable(roots, |id, pending| push_magnitudes(code, id, pending)) {
                 amounts.extend(Operand::of(code.node(id), aggregate));
@@ -94,8 +96,8 @@ impl Program {
     pub fn unsupported_parts(&self) -> Vec<(String, String)> {
         let code = self.code();
         let advice = "values cannot be mapped after distinct(); map them first, as in .map(…).distinct()";
-        let mut found =
-            Vec::from_iter(code.maps_after_distinct.iter().map(|at| (self.source_text(*at), advice.into())));
+        let mut found: Vec<_> =
+            code.maps_after_distinct.iter().map(|at| (self.source_text(*at), advice.into())).collect();
         // A `[let]` reference can nest scans more deeply than the checker sees. Operands precede their parent
         // nodes, so one pass computes all depths.
         let mut depths: Vec<usize> = Vec::new();
@@ -155,7 +157,8 @@ impl Program {
 
     /// Returns all `==` and `!=` comparisons of an event field or history column with a string literal.
     pub fn text_comparisons(&self) -> Vec<TextComparison<'_>> {
-        let (code, mut found) = (self.code(), Vec::new());
+        let code = self.code();
+        let mut found = Vec::new();
         for (scope, (aggregate, parts)) in parts_by_aggregate(code).enumerate() {
             for id in parts {
                 if let Some((other, Node::Text(text))) = constant_equality(code, id)
@@ -175,7 +178,8 @@ impl Program {
 
     /// Returns each operand whose contents a function interprets, with the source text of the call.
     pub fn arguments(&self) -> Vec<(Operand, String)> {
-        let (code, mut found) = (self.code(), Vec::new());
+        let code = self.code();
+        let mut found = Vec::new();
         for (aggregate, parts) in parts_by_aggregate(code) {
             for id in parts {
                 let Node::Call(function, arguments) = code.node(id) else { continue };

@@ -224,7 +224,8 @@ impl<'t> Parser<'t> {
     }
 
     fn unary(&mut self) -> Result<Syntax<'t>, ExpressionError> {
-        let (start, symbol) = (self.span.start, self.token.clone());
+        let start = self.span.start;
+        let symbol = self.token.clone();
         if symbol != Token::Symbol("!") && symbol != Token::Symbol("-") {
             return self.member();
         }

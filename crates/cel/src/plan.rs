@@ -37,7 +37,9 @@ struct Step {
 
 impl Step {
     fn new(code: &Arc<Code>, first: usize, count: usize) -> Step {
-        let (mut queries, mut pairs, mut signatures) = (Vec::new(), Vec::new(), Signatures::new(code));
+        let mut queries = Vec::new();
+        let mut pairs = Vec::new();
+        let mut signatures = Signatures::new(code);
         for query in first..first + count {
             pairs.extend(dependencies(code, code.queries[query]).into_iter().map(|other| (query, other)));
             if let Node::Aggregate(index) = code.node(code.queries[query]) {
@@ -47,7 +49,8 @@ impl Step {
         let (additive, others): (Vec<_>, Vec<_>) = queries
             .iter()
             .partition(|(_, index)| signatures.of_aggregate(&code.aggregates[*index]).is_some());
-        let (totals, others) = (WindowTotals::new(code, &additive), HotQueries::new(code, &others));
+        let totals = WindowTotals::new(code, &additive);
+        let others = HotQueries::new(code, &others);
         let shared = totals.as_ref().and(others.as_ref()).and_then(|_| HistoryScan::new(code, &queries));
         Step { first, count, totals, others, shared, dependencies: pairs }
     }

@@ -36,7 +36,8 @@ impl Precondition {
             for case in cases(code, condition, false)? {
                 let (aggregate, range, rows) = case.iter().find_map(|part| rows_needed(code, part))?;
                 let Aggregate { entity, history, time_offset, .. } = *aggregate;
-                let (time_offset, after_us) = (time_offset as usize, Vec::new());
+                let time_offset = time_offset as usize;
+                let after_us = Vec::new();
                 let all = found.get_or_insert(Precondition { entity, history, time_offset, range, after_us });
                 if (all.entity, all.history) != (entity, history) {
                     return None;
@@ -54,8 +55,10 @@ impl Precondition {
     #[inline]
     pub(crate) fn is_met(&self, at_us: i64, inputs: &impl RuleInputs) -> bool {
         let range = self.range.at(at_us);
-        let (mut limits, mut is_met) = (self.after_us.iter(), false);
-        let (entity, history) = (usize::from(self.entity), usize::from(self.history));
+        let mut limits = self.after_us.iter();
+        let mut is_met = false;
+        let entity = usize::from(self.entity);
+        let history = usize::from(self.history);
         inputs.visit_history_without_strings(entity, history, range.until_us, |row| {
             let Some(limit) = limits.next() else { return false };
             let time_us = row.integer(self.time_offset, 8);

@@ -298,10 +298,12 @@ impl Program {
     ) -> impl FnMut(ExpressionId, &mut String) {
         let scope = self.scope(event, at_us, observations);
         // Many rules show the same number, such as the amount, so cache the last formatted integer.
-        let (mut shown_node, mut shown) = (None, ArrayString::<20>::new());
+        let mut shown_node = None;
+        let mut shown = ArrayString::<20>::new();
         #[inline(always)]
         move |id, out| {
-            let (Template { literal, values }, mut written) = (self.template(id), 0);
+            let Template { literal, values } = self.template(id);
+            let mut written = 0;
             for &(index, node) in values {
                 if written < index as usize {
                     out.push_str(&literal[written..index as usize]);

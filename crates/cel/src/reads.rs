@@ -67,7 +67,8 @@ impl Program {
     /// Returns the reads that `expressions` perform, sorted and deduplicated.
     pub fn reads_of(&self, expressions: impl Iterator<Item = ExpressionId>) -> Vec<Read> {
         let code = self.code();
-        let (mut reads, mut signatures) = (Vec::new(), Signatures::new(code));
+        let mut reads = Vec::new();
+        let mut signatures = Signatures::new(code);
         reachable(expressions.flat_map(|id| self.roots(id)).collect(), |node, pending| {
             match code.node(node) {
                 Node::Observed(query) => pending.push(code.queries[usize::from(*query)]),
@@ -79,7 +80,8 @@ impl Program {
                 Node::Score(model) => reads.push(Read::Model(*model as usize)),
                 Node::Aggregate(index) => {
                     let aggregate = &code.aggregates[*index as usize];
-                    let (entity, history) = (usize::from(aggregate.entity), usize::from(aggregate.history));
+                    let entity = usize::from(aggregate.entity);
+                    let history = usize::from(aggregate.history);
                     if signatures.of_aggregate(aggregate).is_some() {
                         reads.push(Read::Totals { entity, history, reach_us: reach_us(aggregate) });
                         return;
@@ -182,7 +184,8 @@ impl Program {
     /// Returns whether any expression may read a column of a history. `source` holds the indexes of the
     /// entity and its history, whose table is `table`.
     pub fn reads_column(&self, source: (usize, usize), table: &TableDef, column: usize) -> bool {
-        let (code, mut roots) = (self.code(), Vec::new());
+        let code = self.code();
+        let mut roots = Vec::new();
         let wanted = ColumnLocation::new(table.layout.slots[column], table.columns[column].column_type);
         for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
             aggregate.visit_row_parts(|part| roots.push(part));
@@ -197,7 +200,8 @@ impl Program {
     /// Returns how expressions read a history. `source` holds the indexes of the entity and its history.
     pub fn history_use(&self, source: (usize, usize)) -> HistoryUse {
         use Reducer::{Average, Deviation, Exists, Greatest, Least, Percentile, Size, Sum};
-        let (code, mut all) = (self.code(), HistoryUse { reach_us: Some(0), depends_on_order: false });
+        let code = self.code();
+        let mut all = HistoryUse { reach_us: Some(0), depends_on_order: false };
         for aggregate in code.aggregates.iter().filter(|it| (it.entity.into(), it.history.into()) == source) {
             all.reach_us = all.reach_us.zip(reach_us(aggregate)).map(|(one, other)| one.max(other));
             all.depends_on_order |= aggregate.steps.iter().any(|step| matches!(step, Step::Recent(_)));

@@ -84,7 +84,8 @@ impl Regions<'_> {
         for (index, id) in conditions.iter().enumerate() {
             let node = program.condition(*id);
             let whole = || vec![vec![Comparison { condition: node, is_negated: false, constant: None }]];
-            let (mut regions, mut contradiction) = (Vec::new(), None);
+            let mut regions = Vec::new();
+            let mut contradiction = None;
             for case in cases(program.code(), node, false).unwrap_or_else(whole) {
                 match Region::new(&case) {
                     Ok(region) => regions.push(region),
@@ -127,7 +128,8 @@ impl Regions<'_> {
 
     /// Returns whether the condition at `index` is known to imply the condition at `other`.
     pub fn is_within(&self, index: usize, other: usize) -> bool {
-        let (these, those) = (&self.conditions[index].regions, &self.conditions[other].regions);
+        let these = &self.conditions[index].regions;
+        let those = &self.conditions[other].regions;
         !these.is_empty() && these.iter().all(|this| those.iter().any(|that| this.is_within(that)))
     }
 
@@ -256,7 +258,8 @@ impl Region {
         if !self.overlaps(other) {
             return vec![self.clone()];
         }
-        let (mut pieces, mut rest) = (Vec::new(), self.clone());
+        let mut pieces = Vec::new();
+        let mut rest = self.clone();
         for (value, allowed) in &other.values {
             let mut outside = rest.clone();
             if outside.restrict(*value, &allowed.complement()) {

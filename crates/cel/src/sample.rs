@@ -74,7 +74,8 @@ impl Sample {
         count: i64,
         mut value_at: impl FnMut(i64) -> Scalar<'static>,
     ) -> Outcome<Scalar<'static>> {
-        let (position, whole) = ((count - 1) as u128 * u128::from(rank), u128::from(RANK_MAX));
+        let position = (count - 1) as u128 * u128::from(rank);
+        let whole = u128::from(RANK_MAX);
         let mut neighbors = Sample::default();
         neighbors.add(&value_at((position / whole) as i64));
         neighbors.add(&value_at(position.div_ceil(whole) as i64));
@@ -89,7 +90,8 @@ impl Sample {
             return Scalar::float(value).ok_or(NoValue::Overflow);
         }
         let (low, high, part) = neighbors(&mut self.exact, rank, i128::cmp)?;
-        let (gap, whole) = (high.abs_diff(low), u128::from(RANK_MAX));
+        let gap = high.abs_diff(low);
+        let whole = u128::from(RANK_MAX);
         let value = low.saturating_add_unsigned(gap / whole * part + gap % whole * part / whole);
         Ok(match kind {
             Kind::Duration => Scalar::Duration(value as i64),
@@ -115,7 +117,8 @@ fn neighbors<T: Copy>(
     order: impl Fn(&T, &T) -> Ordering + Copy,
 ) -> Outcome<(T, T, u128)> {
     let position = values.len().checked_sub(1).ok_or(NoValue::Row)? as u128 * u128::from(rank);
-    let (index, part) = (position / u128::from(RANK_MAX), position % u128::from(RANK_MAX));
+    let index = position / u128::from(RANK_MAX);
+    let part = position % u128::from(RANK_MAX);
     let (_, low, above) = values.select_nth_unstable_by(index as usize, order);
     let high = above.iter().copied().min_by(order).filter(|_| part > 0);
     Ok((*low, high.unwrap_or(*low), part))

@@ -75,7 +75,9 @@ impl HistoryScan {
             row_aggregates: Vec::new(),
             reads_strings: false,
         };
-        queries.iter().for_each(|&(query, index)| scan.add(code, query, index));
+        for &(query, index) in queries.iter() {
+            scan.add(code, query, index);
+        }
         Some(scan)
     }
 
@@ -151,7 +153,8 @@ impl HistoryScan {
         let mut rows = Batch::default();
         // Accumulators are needed only if the scan spans more than one batch.
         let mut accumulators: Option<Vec<Accumulator>> = None;
-        let (mut earlier_rows, mut is_too_long) = (0, false);
+        let mut earlier_rows = 0;
+        let mut is_too_long = false;
         let mut flush = |rows: &mut Batch<'a>, next_us: i64| {
             let sums = accumulators.get_or_insert_with(|| vec![Accumulator::default(); self.output_count]);
             let needs_more = self.accumulate(scope, rows, &ranges, &mut selected, sums)
@@ -232,9 +235,10 @@ impl HistoryScan {
             }
             is_taken
         };
-        match self.reads_strings {
-            true => inputs.visit_history(self.entity, self.history, until_us, take),
-            false => inputs.visit_history_without_strings(self.entity, self.history, until_us, take),
+        if self.reads_strings {
+            inputs.visit_history(self.entity, self.history, until_us, take)
+        } else {
+            inputs.visit_history_without_strings(self.entity, self.history, until_us, take)
         }
     }
 
@@ -249,7 +253,8 @@ impl HistoryScan {
     ) -> bool {
         let selected = selected.masks();
         let oldest_us = ranges.select(rows, selected);
-        let (rows, mut needs_more) = (&rows.rows, false);
+        let rows = &rows.rows;
+        let mut needs_more = false;
         let mut sums = sums.iter_mut();
         for group in &self.groups {
             budget::charge(BATCH_STEPS * (group.filters.len() + group.outputs.len()) as u64);
@@ -453,7 +458,8 @@ pub(crate) fn computation(code: &Code, aggregate: &Aggregate) -> Option<(Vec<Fil
         _ if aggregate.is_distinct => return None,
         (Reducer::Size, _) => Computation::Size,
         (Reducer::Sum | Reducer::Average, Some((ColumnLocation::Fixed { offset, width }, kind))) => {
-            let (offset, is_average) = (offset as usize, aggregate.reducer == Reducer::Average);
+            let offset = offset as usize;
+            let is_average = aggregate.reducer == Reducer::Average;
             match kind {
                 Kind::Decimal => Computation::DecimalSum { offset, is_average },
                 Kind::Integer => Computation::IntegerSum { offset, width: usize::from(width), is_average },

@@ -44,7 +44,8 @@ impl<'a> LimitedScan<'a> {
             limit < usize::MAX && !matches!(aggregate.reducer, Reducer::Newest | Reducer::OfNewestRow);
         for step in &aggregate.steps {
             if let Step::Recent(rows) = *step {
-                (limit, counts_ties) = (limit.max(rows as usize), false);
+                limit = limit.max(rows as usize);
+                counts_ties = false;
             }
         }
         LimitedScan { aggregate, state, rows: 0, limit, counts_ties, settled_us: None }

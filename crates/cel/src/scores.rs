@@ -57,7 +57,8 @@ pub struct ModelScore<'a> {
 impl Program {
     /// Returns the scores of all models, including those that no rule uses.
     pub fn scores(&self, event: &[Value], at_us: i64, observations: &Observations) -> Vec<ModelScore<'_>> {
-        let (code, scope) = (self.code(), self.scope(event, at_us, observations));
+        let code = self.code();
+        let scope = self.scope(event, at_us, observations);
         let input =
             |input: &Subexpression| (self.source_text(input.origin), display_value(&scope, input.node));
         let scores = code.models.iter().zip(&code.scores).map(|(call, score)| ModelScore {

@@ -87,7 +87,8 @@ impl Timetable {
 
     fn hop(&mut self, record: &csv::StringRecord) -> Result<([usize; 2], i64), String> {
         // The CSV reader does not strip quotes that follow a space.
-        let [from, to, time] = Vec::from_iter(record.iter().map(|cell| cell.trim_matches('"')))[..] else {
+        let [from, to, time] = record.iter().map(|cell| cell.trim_matches('"')).collect::<Vec<_>>()[..]
+        else {
             return Err("expected two stations and a travel time, as in A,B,2m30s".to_string());
         };
         let time_us = duration::parse_signed_us(time).map_err(|error| error.to_string())?;
@@ -179,7 +180,8 @@ mod tests {
         const COUNT: usize = 9;
         for seed in 0..200 {
             let random = &mut StdRng::seed_from_u64(seed);
-            let (mut text, mut edges) = ("from,to,time\n".to_string(), [[None; COUNT]; COUNT]);
+            let mut text = "from,to,time\n".to_string();
+            let mut edges = [[None; COUNT]; COUNT];
             for _ in 0..random.random_range(1..20) {
                 let [from, to] = [(); 2].map(|()| random.random_range(0..COUNT));
                 let seconds = random.random_range(0..50_i64);

@@ -67,8 +67,10 @@ impl WindowTotals {
     /// none. Every aggregate must have a signature.
     pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<WindowTotals> {
         // Terms and windows are ordered by their signatures, so that the order of rules does not matter.
-        let (mut terms, mut windows) = (BTreeMap::new(), BTreeMap::new());
-        let (mut signatures, mut outputs) = (Signatures::new(code), Vec::new());
+        let mut terms = BTreeMap::new();
+        let mut windows = BTreeMap::new();
+        let mut signatures = Signatures::new(code);
+        let mut outputs = Vec::new();
         for &(query, index) in queries {
             let aggregate = &code.aggregates[index];
             let (window, selection) = signatures.of_aggregate(aggregate).expect("the aggregate is additive");
@@ -203,7 +205,8 @@ impl WindowTotals {
             return false;
         }
         for &Output { query, reducer, kind, window, sum, count } in &self.outputs {
-            let (sum, count) = (total(window, sum), total(window, count) as i64);
+            let sum = total(window, sum);
+            let count = total(window, count) as i64;
             let output = &mut results[query - first];
             match reducer {
                 Reducer::Size => *output = Observed::Integer(count),
@@ -343,7 +346,8 @@ impl<'a> Signatures<'a> {
         if let Some(known) = self.known.get(&id) {
             return *known;
         }
-        let (code, node) = (self.code, self.code.node(id));
+        let code = self.code;
+        let node = self.code.node(id);
         let content: &dyn Debug = match node {
             Node::Bool(_) | Node::Integer(_) | Node::Float(_) | Node::Text(_) | Node::Binary(_) => node,
             Node::Decimal(number) => &number.0,

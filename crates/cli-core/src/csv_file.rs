@@ -72,7 +72,8 @@ pub fn send_in_batches(
     send: &mut dyn FnMut(&[Line]) -> Result<()>,
 ) -> Result<()> {
     let file = File::open(path).with_context(|| format!("{} could not be read", path.display()))?;
-    let (bar, mut sent) = (progress_bar(), 0);
+    let bar = progress_bar();
+    let mut sent = 0;
     bar.set_length(file.metadata()?.len());
     let outcome = read(BufReader::new(bar.wrap_read(file)), columns, |lines| {
         send(lines).inspect(|()| sent += lines.len())
@@ -101,8 +102,10 @@ fn read(
     let separator = columns.separator(file.fill_buf()?);
     let mut reader = Records::new(file, separator);
     let first = next_line(&mut reader)?.unwrap_or_default();
-    let (indexes, width) = (columns.indexes(&first.fields)?, first.fields.len());
-    let (mut batch, mut has_footer) = (Vec::new(), false);
+    let indexes = columns.indexes(&first.fields)?;
+    let width = first.fields.len();
+    let mut batch = Vec::new();
+    let mut has_footer = false;
     let rest = std::iter::from_fn(|| next_line(&mut reader).transpose());
     let mut records = std::iter::once(Ok(first)).chain(rest).skip(usize::from(has_headings)).peekable();
     while let Some(record) = records.next() {
@@ -160,7 +163,8 @@ fn next_line(reader: &mut Records<impl BufRead>) -> Result<Option<Record<ByteRec
 fn cells(record: &ByteRecord, indexes: &[usize], width: usize) -> Result<Line> {
     ensure!(record.len() == width, "found {} columns, but the first line has {width}", record.len());
     let cell = |index: &usize| {
-        let (text, column) = (str::from_utf8(&record[*index]).ok(), index + 1);
+        let text = str::from_utf8(&record[*index]).ok();
+        let column = index + 1;
         // ASCII text saved as UTF-16 passes UTF-8 validation, so check for its NUL bytes.
         let text = text
             .filter(|text| !text.contains('\0'))

@@ -79,7 +79,8 @@ impl EventFile {
         let data = DataFile::open(path)?;
         let rejects = options.rejects.clone().unwrap_or_else(|| rejects::default_path(path));
         ensure!(!is_same_file(&rejects, path), "--rejects must not be the input file");
-        let (name, progress) = (path.display().to_string(), data.progress());
+        let name = path.display().to_string();
+        let progress = data.progress();
         Ok(EventFile { data, rows: 0, rejects: Rejects::new(rejects), name, progress })
     }
 
@@ -107,9 +108,12 @@ impl EventFile {
         self.progress.end();
         self.rejects.finish()?;
         if self.rejects.count > 0 {
-            let (rejected, rows) = (grouped(self.rejects.count), counted(grouped(self.rows), "row"));
+            let rejected = grouped(self.rejects.count);
+            let rows = counted(grouped(self.rows), "row");
             eprintln!("{}: {rejected} of {rows} rejected; see {}", self.name, self.rejects.path().display());
-            self.rejects.reasons().iter().for_each(|reason| eprintln!("  {}", sanitized(reason)));
+            for reason in self.rejects.reasons().iter() {
+                eprintln!("  {}", sanitized(reason));
+            }
         }
         Ok(self.rejects.count)
     }

@@ -113,7 +113,7 @@ impl<'a> Upload<'a> {
 
             let data = &self.file.data;
             let cell = |column| data.cell(column).map(|text| Cell(text.to_string()));
-            let row = Vec::from_iter((0..data.headers.len()).map(cell));
+            let row: Vec<_> = (0..data.headers.len()).map(cell).collect();
             let encoded_bytes = serde_json::to_vec(&row)?.len();
             if encoded_bytes > ROW_BYTES_MAX {
                 let reason = format!("the row exceeds {ROW_BYTES_MAX} bytes");
@@ -121,7 +121,7 @@ impl<'a> Upload<'a> {
                 continue;
             }
 
-            let event = Vec::from_iter(self.event_columns.iter().map(|column| data.cell(*column)));
+            let event: Vec<_> = self.event_columns.iter().map(|column| data.cell(*column)).collect();
             let occurrence =
                 copies.entry(hasher.hash_one(event)).and_modify(|count| *count += 1).or_default();
             if batch.rows.is_empty() {

@@ -53,7 +53,8 @@ impl NodeUrl {
         if nodes.len() <= 1 {
             return Ok(nodes.into_iter().next().unwrap_or_else(|| loopback(HTTP_PORT)));
         }
-        let (credentials, mut unready) = (Credentials::from_env()?, None);
+        let credentials = Credentials::from_env()?;
+        let mut unready = None;
         for node in nodes {
             let client = HttpClient::with_timeout(&node, &credentials, PROBE_TIMEOUT);
             match client.and_then(|client| client.request("GET", HEALTH_PATH, b"")) {
@@ -89,9 +90,10 @@ impl FromStr for PortAddress {
     type Err = anyhow::Error;
 
     fn from_str(text: &str) -> Result<PortAddress> {
-        Ok(match text.bytes().all(|byte| byte.is_ascii_digit()) {
-            true => PortAddress::Port(text.parse().context("expected a port number up to 65535")?),
-            false => PortAddress::Full(text.parse()?),
+        Ok(if text.bytes().all(|byte| byte.is_ascii_digit()) {
+            PortAddress::Port(text.parse().context("expected a port number up to 65535")?)
+        } else {
+            PortAddress::Full(text.parse()?)
         })
     }
 }
@@ -188,7 +190,8 @@ impl VoltPort {
             return Ok(Connection::open(address)?);
         }
         let http = self.url.select()?;
-        let (explicit, is_named) = (self.explicit(&http), !self.url.named()?.is_empty());
+        let explicit = self.explicit(&http);
+        let is_named = !self.url.named()?.is_empty();
         let node = match discover(&http) {
             Ok(node) if is_named || explicit.is_none() => node,
             Err(error) if is_named => return Err(error),

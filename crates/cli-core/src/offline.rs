@@ -80,13 +80,14 @@ impl FileReplay<'_> {
         let pack = OfflinePack::read(self.directory)?;
         let policy = policy.or_else(|| self.files.first()?.0);
         let set = TrainingSet::new(pack.policy(policy)?)?;
-        let fields = Vec::from_iter(set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)));
+        let fields: Vec<_> = set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)).collect();
         let mut writer = DatasetWriter::new(&fields, file)?;
         let (warnings, rejected) = self.with_events(&pack, |run, rejected| {
             if let Some(parts) = run.independent_parts(&set, RowGroup::ROWS) {
                 export_parts(run, &set, &parts, &fields, &mut writer)?;
             } else {
-                let (mut group, progress) = (RowGroup::new(&fields), &mut ProgressDisplay::new());
+                let mut group = RowGroup::new(&fields);
+                let progress = &mut ProgressDisplay::new();
                 run.export(&set, progress, rejected, &mut |row| writer.push(&mut group, row).map_err(abort))?;
                 writer.write(&mut group)?;
             }
@@ -98,11 +99,14 @@ impl FileReplay<'_> {
 
     /// Reads all event files and adds them to `files`.
     fn read<'p>(&self, pack: &'p OfflinePack, files: &mut Vec<EventFile>) -> Result<EventLog<'p>> {
-        let (policies, catalog) = (pack.registry.policies(), pack.registry.catalog());
+        let policies = pack.registry.policies();
+        let catalog = pack.registry.catalog();
         let key = TokenKey::new(random_secret().as_bytes())?;
-        let (mut log, mut buffer) = (EventLog::new(), Vec::new());
+        let mut log = EventLog::new();
+        let mut buffer = Vec::new();
         for (number, &(policy, path)) in (0..).zip(&self.files) {
-            let (policy, mut file) = (pack.policy(policy)?, EventFile::open(path, self.options)?);
+            let policy = pack.policy(policy)?;
+            let mut file = EventFile::open(path, self.options)?;
             if files.iter().any(|other| other.rejects.path() == file.rejects.path()) {
                 file.number_rejects(number + 1);
             }
@@ -138,7 +142,8 @@ impl FileReplay<'_> {
         pack: &OfflinePack,
         work: impl FnOnce(&OfflineRun<'_>, &mut Vec<Rejection>) -> Result<T>,
     ) -> Result<(T, u64)> {
-        let (policies, catalog) = (pack.registry.policies(), pack.registry.catalog());
+        let policies = pack.registry.policies();
+        let catalog = pack.registry.catalog();
         let mut files = Vec::new();
         let mut rejected = Vec::new();
         let result = self.read(pack, &mut files).and_then(|log| {
@@ -175,12 +180,14 @@ fn export_parts(
         run.export_part(set, part.clone(), &mut |row| group.push(row).map_err(abort)).map(|()| group)
     };
     thread::scope(|scope| {
-        let results = Vec::from_iter((0..threads).map(|first| {
-            let (sender, receiver) = mpsc::sync_channel(1);
-            let mut own = parts.iter().skip(first).step_by(threads);
-            scope.spawn(move || own.all(|part| sender.send(evaluate(part)).is_ok()));
-            receiver
-        }));
+        let results: Vec<_> = (0..threads)
+            .map(|first| {
+                let (sender, receiver) = mpsc::sync_channel(1);
+                let mut own = parts.iter().skip(first).step_by(threads);
+                scope.spawn(move || own.all(|part| sender.send(evaluate(part)).is_ok()));
+                receiver
+            })
+            .collect();
         let mut progress = ProgressDisplay::new();
         progress.begin("evaluating", Some(parts.iter().map(|part| part.len() as u64).sum()));
         for (part, result) in parts.iter().zip(results.iter().cycle()) {

@@ -76,7 +76,9 @@ pub fn print_error(error: &str) {
 
 /// Prints the notices of a procedure to standard error.
 pub fn print_notices(notices: &[String]) {
-    notices.iter().for_each(|notice| eprintln!("{}", sanitized(notice)));
+    for notice in notices.iter() {
+        eprintln!("{}", sanitized(notice));
+    }
 }
 
 /// Prints a warning to standard error.

@@ -140,7 +140,8 @@ mod tests {
         encoder.finish().unwrap();
         for path in [plain, compressed] {
             let source = Source::open(&path).unwrap();
-            let (total, read) = (source.total_bytes, source.read_bytes.clone());
+            let total = source.total_bytes;
+            let read = source.read_bytes.clone();
             let mut rest = String::new();
             source.skip_lines(1).unwrap().read_to_string(&mut rest).unwrap();
             assert_eq!(rest, "kept\n");

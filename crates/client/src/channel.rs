@@ -66,7 +66,8 @@ impl Read for Channel {
 impl Write for Channel {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Some(tls) = &self.tls else { return self.socket().write(bytes) };
-        let (mut tls, mut records) = (tls.lock(), Vec::new());
+        let mut tls = tls.lock();
+        let mut records = Vec::new();
         let consumed = tls.writer().write(&bytes[..bytes.len().min(RECORD_BYTES)])?;
         while tls.wants_write() {
             tls.write_tls(&mut records)?;

@@ -149,7 +149,8 @@ impl HttpClient {
     }
 
     fn buffer(&self, response: Response) -> Result<HttpResponse, ClientError> {
-        let (status, mut body) = (response.status().as_u16(), Vec::new());
+        let status = response.status().as_u16();
+        let mut body = Vec::new();
         let read = response.take(RESPONSE_BYTES_MAX + 1).read_to_end(&mut body);
         if read.map_err(|error| lost(&self.server, &error))? as u64 > RESPONSE_BYTES_MAX {
             let reason = format!("the response exceeds {} MiB", RESPONSE_BYTES_MAX >> 20);
@@ -162,8 +163,9 @@ impl HttpClient {
         let server = self.server.clone();
         let kind = find_cause::<io::Error>(&failure).map(io::Error::kind);
         let is_malformed = find_cause::<hyper::Error>(&failure).is_some_and(hyper::Error::is_parse);
-        let (is_connect, is_dns, is_proxy) =
-            (failure.is_connect(), failure.is_dns(), failure.proxy_url().is_some());
+        let is_connect = failure.is_connect();
+        let is_dns = failure.is_dns();
+        let is_proxy = failure.proxy_url().is_some();
         let error = io::Error::new(kind.unwrap_or(ErrorKind::Other), RequestError::from(failure));
         match kind {
             _ if is_malformed => {

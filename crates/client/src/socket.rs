@@ -21,7 +21,8 @@ const LOGIN_REPLY_BYTES_MAX: usize = 4096;
 
 /// Connects to the VoltDB port and performs any TLS handshake.
 fn connect(server: &ServerAddress, credentials: &Credentials) -> Result<Channel, ClientError> {
-    let (tls, socket) = (credentials.tls(server)?, dial(server)?);
+    let tls = credentials.tls(server)?;
+    let socket = dial(server)?;
     let server = server.with_default_port(VOLT_PORT);
     let tuned = socket.set_nodelay(true).and_then(|()| socket.set_read_timeout(Some(LOGIN_TIMEOUT)));
     tuned.map_err(|error| ClientError::Lost { server: server.clone(), error })?;

@@ -61,7 +61,8 @@ pub fn listen_many(connections: usize, handler: impl Fn(TcpStream) + Send + Sync
     let address = listener.local_addr().expect("a bound socket");
     std::thread::spawn(move || {
         for _ in 0..connections {
-            let (stream, handler) = (listener.accept().expect("a connection").0, handler.clone());
+            let stream = listener.accept().expect("a connection").0;
+            let handler = handler.clone();
             std::thread::spawn(move || handler(stream));
         }
     });

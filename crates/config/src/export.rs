@@ -212,7 +212,8 @@ impl ExportConfig {
     }
 
     fn check_kafka(&self) -> anyhow::Result<()> {
-        let (name, defaults) = (&self.name, ExportConfig::default());
+        let name = &self.name;
+        let defaults = ExportConfig::default();
         anyhow::ensure!(
             !self.brokers.trim().is_empty(),
             "export {name}: brokers is empty; list the Kafka brokers, or set `to` to a directory or \
@@ -295,7 +296,8 @@ impl ExportConfig {
     /// Fails if a table is unknown or listed twice.
     pub fn tables(&self, catalog: &Catalog) -> anyhow::Result<Vec<TableId>> {
         let is_table = |def: &TableDef| matches!(def.kind, TableKind::Table(_)) && !def.is_internal();
-        let (name, mut found) = (&self.name, Vec::new());
+        let name = &self.name;
+        let mut found = Vec::new();
         for table in &self.tables {
             let Some(id) = catalog.find(table).filter(|&id| is_table(catalog.table(id))) else {
                 let tables = catalog.tables.iter().filter(|def| is_table(def));

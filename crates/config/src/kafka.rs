@@ -98,9 +98,12 @@ impl<'de> Deserialize<'de> for Mechanism {
 impl KafkaConfig {
     /// Returns the mechanisms to offer, given whether client connections are encrypted.
     pub fn mechanisms(&self, is_encrypted: bool) -> Vec<Mechanism> {
-        let is_offered = |mechanism: &Mechanism| match self.sasl.is_empty() {
-            true => *mechanism != Mechanism::Plain || is_encrypted || self.plain_without_tls,
-            false => self.sasl.contains(mechanism),
+        let is_offered = |mechanism: &Mechanism| {
+            if self.sasl.is_empty() {
+                *mechanism != Mechanism::Plain || is_encrypted || self.plain_without_tls
+            } else {
+                self.sasl.contains(mechanism)
+            }
         };
         Mechanism::ALL.into_iter().filter(is_offered).collect()
     }
@@ -116,7 +119,8 @@ impl KafkaConfig {
 impl TopicConfig {
     /// Validates everything except names, which are checked once all topics are known.
     fn check(&self) -> anyhow::Result<()> {
-        let (name, is_plain) = (&self.name, self.procedure.is_none() && self.stream.is_none());
+        let name = &self.name;
+        let is_plain = self.procedure.is_none() && self.stream.is_none();
         anyhow::ensure!(
             self.procedure.is_none() || self.stream.is_none(),
             "kafka.topics: {name:?} cannot set both procedure and stream"

@@ -21,8 +21,8 @@ impl Config {
     /// Fails if the file is unreadable or a setting is invalid. The message names the file or the variable.
     pub fn load(file: Option<&Path>) -> Result<Config> {
         let text = match file {
-            Some(path) => fs::read_to_string(path).map_err(|e| {
-                anyhow!("{}: {e} (run `tollgate init` to create a configuration)", path.display())
+            Some(path) => fs::read_to_string(path).map_err(|error| {
+                anyhow!("{}: {error} (run `tollgate init` to create a configuration)", path.display())
             })?,
             None => WITHOUT_FILE.to_string(),
         };

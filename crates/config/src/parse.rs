@@ -21,14 +21,16 @@ pub(crate) fn parse(prefix: &str, text: &str, environment: &Environment) -> Resu
     }
     let mut root = Spanned::new(root.span(), DeValue::Table(root.into_inner()));
     // Each variable gets one position beyond the end of the text.
-    let (first_position, mut overrides) = (text.len() + 1, Vec::new());
+    let first_position = text.len() + 1;
+    let mut overrides = Vec::new();
     for (variable, position) in environment.variables.iter().zip(first_position..) {
         let applied = variable.apply(&mut root, &(position..position + 1));
         overrides.push(applied.map_err(|reason| format!("{}: {reason}", variable.name))?);
     }
     let config: Config =
         serde_path_to_error::deserialize(ValueDeserializer::from(root)).map_err(|error| {
-            let (path, error) = (error.path().to_string(), error.inner());
+            let path = error.path().to_string();
+            let error = error.inner();
             let message = describe_error(&path, error.message());
             match error.span().and_then(|span| overrides.get(span.start.checked_sub(first_position)?)) {
                 Some(source) => format!("{}: {message}", source.variable),

@@ -36,7 +36,9 @@ pub(super) fn remove(path: &Path) -> io::Result<()> {
     let file = is_large.then(|| OpenOptions::new().write(true).open(path).ok()).flatten();
     let file = file.filter(|file| free_bytes(file).is_some());
     fs::remove_file(path)?;
-    file.into_iter().for_each(|file| drop(QUEUE.send(file)));
+    for file in file {
+        drop(QUEUE.send(file));
+    }
     Ok(())
 }
 
@@ -127,7 +129,8 @@ mod tests {
             outcome.map(|()| lengths).map_err(|error| error.kind())
         };
         assert_eq!(lengths(), Ok(vec![]), "the file is still linked");
-        let (reader, mapping) = (File::open(&path).unwrap(), RealDisk.read(&path).unwrap());
+        let reader = File::open(&path).unwrap();
+        let mapping = RealDisk.read(&path).unwrap();
         fs::remove_file(&path).unwrap();
         assert_eq!(lengths(), Err(io::ErrorKind::WouldBlock));
         drop(reader);

@@ -191,7 +191,8 @@ impl Pipeline {
 
     fn propose(&mut self, log: &mut dyn ReplicatedLog, epoch: LeaderEpoch) -> Option<()> {
         const HEADERS_BYTES: usize = 32;
-        let (written, receipts) = (take(&mut self.written), take(&mut self.receipts));
+        let written = take(&mut self.written);
+        let receipts = take(&mut self.receipts);
         let bytes = take(&mut self.open_bytes) + HEADERS_BYTES * written.len();
         let mut writer = RoundWriter::new(self.blocks.len() as u16, bytes, &receipts);
         for id in written.iter() {
@@ -208,7 +209,9 @@ impl Pipeline {
             }
         }
         self.open.position = log.propose(epoch, writer.finish())?;
-        written.iter().for_each(|id| self.proposed[usize::from(id)] = self.open.position);
+        for id in written.iter() {
+            self.proposed[usize::from(id)] = self.open.position;
+        }
         if PlantedBug::ReplyBeforeCommit.is_planted() {
             self.batcher.add(take(&mut self.open.replies));
         }
@@ -250,7 +253,9 @@ impl Pipeline {
         self.committed = later(self.committed, position);
         let round = self.pending.pop_front_if(|round| round.position == position)?;
         if leads && let Some(watermarks) = &self.watermarks {
-            round.advances.iter().for_each(|(id, advance)| watermarks.publish(*id, advance));
+            for (id, advance) in round.advances.iter() {
+                watermarks.publish(*id, advance);
+            }
         }
         self.publish_captures();
         self.batcher.add(round.replies);
@@ -261,7 +266,9 @@ impl Pipeline {
     fn publish_captures(&mut self) {
         let committed = self.committed.index;
         let is_due = |it: &mut PendingCapture| it.ticket.is_none() && it.position.index <= committed;
-        self.captures.extract_if(.., is_due).for_each(|due| (due.capture.publish)(due.position));
+        for due in self.captures.extract_if(.., is_due) {
+            (due.capture.publish)(due.position);
+        }
     }
 
     /// Discards everything that has not been proposed. Proposed rounds keep waiting for their outcome.
@@ -287,7 +294,9 @@ impl Pipeline {
     }
 
     pub(crate) fn abandon_pending(&mut self) {
-        self.pending.drain(..).for_each(|round| self.batcher.add(round.replies.unknown()));
+        for round in self.pending.drain(..) {
+            self.batcher.add(round.replies.unknown());
+        }
     }
 }
 

@@ -165,7 +165,9 @@ impl Counters {
     /// Adds other counters to these.
     pub fn add(&mut self, other: &Counters) {
         self.grow(other.procedures.len());
-        self.procedures.iter_mut().zip(&other.procedures).for_each(|(total, added)| total.add(added));
+        for (total, added) in self.procedures.iter_mut().zip(&other.procedures) {
+            total.add(added);
+        }
         self.accepted += other.accepted;
         self.to_review += other.to_review;
         self.rejected += other.rejected;
@@ -182,11 +184,15 @@ impl ProcedureCounters {
         self.aborts += added.aborts;
         self.repeats += added.repeats;
         self.failures += added.failures;
-        self.outcomes.iter_mut().zip(added.outcomes).for_each(|(total, added)| *total += added);
+        for (total, added) in self.outcomes.iter_mut().zip(added.outcomes) {
+            *total += added;
+        }
         self.timed.add(&added.timed);
         if let Some(added) = &added.rules {
             let total = self.rules.get_or_insert_default();
-            total.iter_mut().zip(added.iter()).for_each(|(total, added)| *total += added);
+            for (total, added) in total.iter_mut().zip(added.iter()) {
+                *total += added;
+            }
         }
     }
 }
@@ -239,7 +245,8 @@ mod tests {
 
     #[test]
     fn calls_are_sampled_periodically_starting_with_first() {
-        let (mut counters, mut job) = (Counters::default(), JobCounters::default());
+        let mut counters = Counters::default();
+        let mut job = JobCounters::default();
         job.grow(2);
         for call in 0..200 {
             if job.wants_sample(1) {

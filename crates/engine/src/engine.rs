@@ -198,7 +198,9 @@ impl Engine {
     fn step_down(&mut self) {
         if self.leader_epoch.take().is_some() {
             self.pipeline.step_down();
-            self.all_partitions().iter().for_each(|id| self.notify(id, PartitionEvent::RollBack));
+            for id in self.all_partitions().iter() {
+                self.notify(id, PartitionEvent::RollBack);
+            }
         }
     }
 

@@ -58,7 +58,8 @@ impl Retention {
 
     /// Returns the offset of the first row that the stream's row limit retains.
     fn first_within_limit(&self, store: &Store, stream: TableId, next: u64) -> u64 {
-        let (def, first) = (store.catalog().table(stream), next.saturating_sub(self.stream_rows));
+        let def = store.catalog().table(stream);
+        let first = next.saturating_sub(self.stream_rows);
         if def.is_notification_stream() {
             let undelivered = exports::slowest_webhook(store, &def.name).unwrap_or(next);
             first.min(undelivered).max(next.saturating_sub(notifications::ROWS_MAX))
@@ -71,7 +72,8 @@ impl Retention {
 
     /// Removes the stream's rows before the offset `before`, except those that an export still needs.
     fn trim(&self, store: &mut Store, stream: TableId, before: u64) {
-        let (name, (first, next)) = (&store.catalog().table(stream).name, store.stream_bounds(stream));
+        let name = &store.catalog().table(stream).name;
+        let (first, next) = store.stream_bounds(stream);
         let unexported = self.exports.iter().filter(|export| export.stream == *name).map(|export| {
             let position = exports::position(store, &export.export, name).unwrap_or(0);
             position.max(next.saturating_sub(export.backlog_rows_max))
@@ -162,7 +164,9 @@ impl Expiry {
 
     /// Restarts the passes over disk rows. Call this after a rollback, which may have restored rows.
     pub(crate) fn rewind(&mut self) {
-        self.tables.iter_mut().for_each(|expiring| expiring.disk = DiskExpiry::default());
+        for expiring in self.tables.iter_mut() {
+            expiring.disk = DiskExpiry::default();
+        }
     }
 
     /// Returns the expiry counts of each table with a TTL.
@@ -182,7 +186,8 @@ impl Expiry {
         for expiring in &mut self.tables {
             if let Err(error) = DiskError::catch(|| expiring.run(store, registry, now_us)) {
                 // The rows that were found but not deleted must be found again.
-                (expiring.disk, expiring.pages_left) = (DiskExpiry::default(), 0);
+                expiring.disk = DiskExpiry::default();
+                expiring.pages_left = 0;
                 if !std::mem::replace(&mut expiring.is_failing, true) {
                     let table = &store.catalog().table(expiring.table).name;
                     tracing::error!(%table, %error, "cannot expire rows; retrying");
@@ -222,7 +227,9 @@ impl Expiry {
             if store.catalog().table(stream).is_notification_stream() {
                 let oldest = store.stream_read(stream, 0, ROWS_PER_TICK_MAX);
                 let last = oldest.take_while(|(_, at_us, _)| *at_us < cutoff_us).last().map(|row| row.0);
-                last.into_iter().for_each(|last| retention.trim(store, stream, last + 1));
+                for last in last {
+                    retention.trim(store, stream, last + 1);
+                }
             }
         }
     }
@@ -265,7 +272,9 @@ impl TtlTable {
         let cutoff_us = now_us.saturating_sub(self.ttl.period_us);
         let cutoff =
             cutoff_us.div_euclid(self.ttl.unit_us) + i64::from(cutoff_us.rem_euclid(self.ttl.unit_us) > 0);
-        let (table, column, has_disk_rows) = (self.table, self.ttl.column, store.has_disk_rows(self.table));
+        let table = self.table;
+        let column = self.ttl.column;
+        let has_disk_rows = store.has_disk_rows(self.table);
         if !has_disk_rows {
             self.disk = DiskExpiry::default();
         }
@@ -276,7 +285,8 @@ impl TtlTable {
                 find_by_index(store, table, &def, column, index, cutoff, batch)
             }
             None if store.count(table) == 0 => {
-                (self.pages_left, self.disk) = (0, DiskExpiry::default());
+                self.pages_left = 0;
+                self.disk = DiskExpiry::default();
                 Vec::new()
             }
             None => {
@@ -316,7 +326,8 @@ impl TtlTable {
         let mut expired = Vec::new();
         let pages_per_tick = SWEEP_PAGES_PER_TICK.saturating_mul(self.ttl.max_frequency.max(1) as usize);
         while self.pages_left > 0 && batch > 0 {
-            let (pages, found_before) = (self.pages_left.min(pages_per_tick), expired.len());
+            let pages = self.pages_left.min(pages_per_tick);
+            let found_before = expired.len();
             let next = store.sweep(self.table, self.cursor, pages, &mut |row| {
                 if has_expired(row) {
                     expired.push(row.to_buf());
@@ -362,11 +373,13 @@ fn find_by_index(
 /// `None` if no value of the type is below `cutoff`.
 fn bounds(column_type: Type, cutoff: i64) -> Option<(Vec<u8>, Vec<u8>)> {
     let bits = 8 * column_type.fixed_width().expect("TTL columns have a fixed width");
-    let (null, max) = (i64::MIN >> (64 - bits), i64::MAX >> (64 - bits));
+    let null = i64::MIN >> (64 - bits);
+    let max = i64::MAX >> (64 - bits);
     if cutoff <= null {
         return None;
     }
-    let (mut from, mut to) = (Vec::new(), Vec::new());
+    let mut from = Vec::new();
+    let mut to = Vec::new();
     key::push_integer(null, column_type, &mut from);
     // Clamping the cutoff only prevents the type's maximum value from expiring, which is acceptable.
     key::push_integer(cutoff.min(max), column_type, &mut to);
@@ -472,9 +485,13 @@ mod tests {
     #[test]
     fn built_in_streams_wait_for_webhooks_up_to_their_row_and_age_limits() {
         let World { registry, mut store, mut expiry, now_us } = World::new();
-        let (name, rows) = ("TOLLGATE_FINDINGS", notifications::ROWS_MAX);
-        let (stream, row) = (store.catalog().find(name).unwrap(), vec![Value::from(""); 12]);
-        (0..rows as i64 + 5).for_each(|at| dynamic::insert(&mut store, stream, &row, now_us + at).unwrap());
+        let name = "TOLLGATE_FINDINGS";
+        let rows = notifications::ROWS_MAX;
+        let stream = store.catalog().find(name).unwrap();
+        let row = vec![Value::from(""); 12];
+        for at in 0..rows as i64 + 5 {
+            dynamic::insert(&mut store, stream, &row, now_us + at).unwrap();
+        }
         let later_us = now_us + notifications::RETENTION_US + 30;
         for (position, at_us, first) in
             [(0, now_us, 5), (9, now_us, 9), (9, later_us, 30), (rows, later_us, rows - 45)]
@@ -523,7 +540,9 @@ mod tests {
     #[test]
     fn default_ttl_runs_every_tick_while_behind() {
         let mut world = World::new();
-        (0..2500).for_each(|id| world.add("UNPACED", id, Some(20 * SECOND_US)));
+        for id in 0..2500 {
+            world.add("UNPACED", id, Some(20 * SECOND_US));
+        }
         let left = [(); 4].map(|()| {
             world.add("UNPACED", -1, Some(20 * SECOND_US));
             world.now_us += SECOND_US / 20;
@@ -542,7 +561,9 @@ mod tests {
         // Put one expired row on the last page of the first run, and one on the next page.
         for pages in [SWEEP_PAGES_MAX - 1, SWEEP_PAGES_MAX] {
             while is_within(&world.store, pages) {
-                (0..50).for_each(|id| world.add("UNPACED", id, Some(0)));
+                for id in 0..50 {
+                    world.add("UNPACED", id, Some(0));
+                }
             }
             world.add("UNPACED", -1, Some(20 * SECOND_US));
         }
@@ -570,7 +591,9 @@ mod tests {
     #[test]
     fn catch_up_after_late_ticks_is_bounded() {
         let mut world = World::new();
-        (0..1000).for_each(|id| world.add("INDEXED", id, Some(100 * SECOND_US)));
+        for id in 0..1000 {
+            world.add("INDEXED", id, Some(100 * SECOND_US));
+        }
         world.run();
         assert_eq!(world.expired("INDEXED").0, 960);
         world.now_us += SECOND_US;
@@ -648,7 +671,8 @@ mod tests {
                 world.add(table, step, Some(age_us));
                 world.add("HISTORY", rng.random_range(0..5), Some(age_us));
             }
-            let (mark, digest) = (world.store.mark(), world.store.state_digest());
+            let mark = world.store.mark();
+            let digest = world.store.state_digest();
             world.now_us += rng.random_range(0..SECOND_US);
             world.run();
             if rng.random_ratio(1, 5) {

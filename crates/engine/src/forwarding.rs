@@ -44,7 +44,8 @@ impl<'a> Receipt<'a> {
     /// Decodes consecutive receipts, up to the first incomplete one.
     pub fn read_all(mut bytes: &'a [u8]) -> impl Iterator<Item = Receipt<'a>> {
         std::iter::from_fn(move || {
-            let (request, step) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+            let request = bytes.try_get_u64_le().ok()?;
+            let step = bytes.try_get_u64_le().ok()?;
             let length = bytes.try_get_u32_le().ok()? as usize;
             Some(Receipt { request, step, reply: bytes.split_off(..length)? })
         })

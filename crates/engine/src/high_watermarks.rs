@@ -42,7 +42,8 @@ pub struct TopicWatermarks {
 
 impl HighWatermarks {
     pub fn new(partitions: u16) -> HighWatermarks {
-        let (streams, logs) = (RwLock::default(), Arc::default());
+        let streams = RwLock::default();
+        let logs = Arc::default();
         HighWatermarks { streams, partitions: usize::from(partitions), logs }
     }
 
@@ -60,7 +61,9 @@ impl HighWatermarks {
 
     /// Publishes the watermarks of a committed block and wakes readers.
     pub(crate) fn publish(&self, partition: PartitionId, advance: &WatermarkAdvance) {
-        advance.streams.iter().for_each(|(stream, end)| stream.publish(partition, *end));
+        for (stream, end) in advance.streams.iter() {
+            stream.publish(partition, *end);
+        }
         for &LogEnd { topic, part, next_offset } in &advance.logs {
             self.logs.get_or_create(topic).publish(part, next_offset);
         }
@@ -203,7 +206,9 @@ impl PartitionHighWatermarks {
     /// Resets the end offsets to the published ones after a rollback. If the blocks commit after all,
     /// applying them then counts as an advance.
     pub(crate) fn roll_back(&mut self) {
-        self.streams.iter_mut().for_each(|stream| stream.seen = stream.ends.end(self.partition));
+        for stream in self.streams.iter_mut() {
+            stream.seen = stream.ends.end(self.partition);
+        }
     }
 
     /// Publishes the watermarks of a committed block and wakes readers.

@@ -182,7 +182,9 @@ mod tests {
         for seed in 0..20 {
             let mut rng = SmallRng::seed_from_u64(seed);
             let mut store = Store::new(Arc::new(tollgate_procedures::builtin::catalog()));
-            let (mut model, mut now_us, mut repeated) = (Model::default(), 1_000_000, 0);
+            let mut model = Model::default();
+            let mut now_us = 1_000_000;
+            let mut repeated = 0;
             for _ in 0..2000 {
                 now_us += rng.random_range(1..1000);
                 if rng.random_ratio(1, 10) {

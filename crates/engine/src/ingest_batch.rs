@@ -194,7 +194,8 @@ impl<'a> Iterator for IngestReader<'a> {
         let payload = self.read_nullable().expect("the payload is never null");
         let call =
             if kind == 0 { IngestCall::Parameters(payload) } else { IngestCall::Unreadable(text(payload)) };
-        let (key, value) = (self.read_nullable(), self.read_nullable());
+        let key = self.read_nullable();
+        let value = self.read_nullable();
         let headers = self.read_nullable().expect("the header list is never null");
         Some(IngestRecord { partition, offset_delta, timestamp_ms, call, key, value, headers })
     }
@@ -243,7 +244,9 @@ mod tests {
             },
         ];
         let mut writer = IngestWriter::new(&header);
-        records.iter().for_each(|record| writer.push(record));
+        for record in records.iter() {
+            writer.push(record);
+        }
         assert_eq!(writer.records, 2);
         let (read, reader) = IngestReader::new(&writer.bytes);
         assert_eq!(read, header);

@@ -204,14 +204,17 @@ impl Job {
     }
 
     fn run_calls(&mut self, assignments: &[Assignment], now_us: i64) {
-        let (initial, mut changed) = (self.registry.get_owned(), None::<Arc<Registry>>);
+        let initial = self.registry.get_owned();
+        let mut changed = None::<Arc<Registry>>;
         self.counters.grow(initial.procedures().len());
         let calls = assignments.iter().flat_map(|assignment| assignment.work.remaining());
         let mut prefetcher = Prefetcher::new(
             calls.map(|(batch, call)| UpcomingCall::from_call(initial.get(call.procedure), batch, call)),
         );
         let calls_max = if self.running.is_isolated() { 1 } else { usize::MAX };
-        let (mut scope, mut current_batch, mut forwarded) = (take(&mut self.scope), std::ptr::null(), None);
+        let mut scope = take(&mut self.scope);
+        let mut current_batch = std::ptr::null();
+        let mut forwarded = None;
         for Assignment { locks, work, .. } in assignments {
             scope.assign(*locks);
             let mut done = 0;
@@ -219,7 +222,8 @@ impl Job {
                 prefetcher.advance(&self.partitions[..]);
                 if !std::ptr::eq(current_batch, batch) {
                     self.running.set_caller(&batch.sink);
-                    (current_batch, forwarded) = (std::ptr::from_ref(batch), batch.sink.forwarded());
+                    current_batch = std::ptr::from_ref(batch);
+                    forwarded = batch.sink.forwarded();
                 }
                 let registry = changed.as_ref().unwrap_or(&initial);
                 let request =
@@ -273,7 +277,8 @@ impl Job {
             if let Some(policy) = &request.registered.policy
                 && held.any(|partition| partition.store().is_tiered())
             {
-                let (stores, parameters) = (&self.partitions[..], request.parameters());
+                let stores = &self.partitions[..];
+                let parameters = request.parameters();
                 let reads = read_ahead::missing(policy, &self.ring, stores, parameters, request.now_us);
                 if !reads.is_empty() {
                     return Err(Restart::After(reads));

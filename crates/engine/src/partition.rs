@@ -233,9 +233,10 @@ impl Partition {
         let savepoint = self.store.mark();
         // Measure age by the wall clock. If the clock was set back, transaction time is still ahead of it and
         // would expire rows too early.
-        match by_age {
-            true => self.expiry.run(&mut self.store, registry, now_us, retention),
-            false => self.expiry.trim_streams(&mut self.store, retention),
+        if by_age {
+            self.expiry.run(&mut self.store, registry, now_us, retention)
+        } else {
+            self.expiry.trim_streams(&mut self.store, retention)
         }
         if self.store.mark() != savepoint {
             self.next_timestamp_us(now_us);

@@ -35,7 +35,9 @@ impl<'a> UpcomingCall<'a> {
         call: &Call,
     ) -> UpcomingCall<'a> {
         let parameters = batch.parameters(call);
-        (0..2).for_each(|line| prefetch_line(parameters.as_ptr().wrapping_add(BYTES_AHEAD + 64 * line)));
+        for line in 0..2 {
+            prefetch_line(parameters.as_ptr().wrapping_add(BYTES_AHEAD + 64 * line));
+        }
         match (call.target, call.payload_kind) {
             (Target::Partition(id), PayloadKind::Parameters) => {
                 UpcomingCall::in_partition(registered, id, parameters)
@@ -119,13 +121,16 @@ impl<'a, I: Iterator<Item = UpcomingCall<'a>>> Prefetcher<'a, I> {
 
 #[inline(never)]
 fn prefetch_rows<S: Stores + ?Sized>(group: &[UpcomingCall<'_>], stores: &S) {
-    let (mut rows, mut scratch) = (RowPrefetch::default(), Vec::new());
+    let mut rows = RowPrefetch::default();
+    let mut scratch = Vec::new();
     for (call, store) in group.iter().filter_map(|call| Some((call, stores.store(call.partition?)?))) {
         let Some(key) = call.key(&mut scratch) else { continue };
         let procedure = &call.registered.procedure;
         let newest_rows = if call.registered.policy.is_some() { POLICY_ROWS } else { PROCEDURE_ROWS };
         let extent = Extent { newest_rows, has_strings: procedure.reads_strings };
-        call.registered.reads_tables.iter().for_each(|table| rows.add(store, *table, key, extent));
+        for table in call.registered.reads_tables.iter() {
+            rows.add(store, *table, key, extent);
+        }
     }
     rows.run();
 }

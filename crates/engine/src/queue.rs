@@ -116,7 +116,10 @@ impl<T: Default> Queue<T> {
             self.entries.len() - 1
         });
         let entry = &mut self.entries[id];
-        (entry.locks, entry.blockers, entry.is_keyed, entry.has_started) = (locks, 1, false, false);
+        entry.locks = locks;
+        entry.blockers = 1;
+        entry.is_keyed = false;
+        entry.has_started = false;
         id
     }
 
@@ -154,7 +157,8 @@ impl<T: Default> Queue<T> {
                 self.entries[id].blockers += 1;
             }
         }
-        (self.entries[id].order.keys, self.entries[id].is_keyed) = (footprint.keys, true);
+        self.entries[id].order.keys = footprint.keys;
+        self.entries[id].is_keyed = true;
         self.unblock(id);
         id
     }
@@ -182,7 +186,9 @@ impl<T: Default> Queue<T> {
     fn end_turn(&mut self, lane: usize) {
         let turn = self.lanes[lane].pop_front().expect("the lane is not empty");
         let next = self.lanes[lane].front().map(|next| next.id);
-        turn.followers.into_iter().chain(next).for_each(|id| self.unblock(id));
+        for id in turn.followers.into_iter().chain(next) {
+            self.unblock(id);
+        }
     }
 
     /// Lets other work overtake the exclusive multi-partition entries that wait for a long entry. Otherwise,
@@ -209,8 +215,10 @@ impl<T: Default> Queue<T> {
         if !self.long.is_empty() {
             self.bypass_long_waits();
         }
-        let (mut taken, mut taken_for_long) = (self.locked, PartitionSet::EMPTY);
-        let (mut ready, mut index) = (self.ready.iter().copied().peekable(), 0);
+        let mut taken = self.locked;
+        let mut taken_for_long = PartitionSet::EMPTY;
+        let mut ready = self.ready.iter().copied().peekable();
+        let mut index = 0;
         loop {
             let keyed = self.keyed.get(index).filter(|_| index < SEARCH_WINDOW);
             let is_busy = |it: &Candidate| it.locks.intersects(taken) && !it.locks.intersects(self.stalled);
@@ -221,7 +229,8 @@ impl<T: Default> Queue<T> {
             let keyed = keyed.map(|it| it.id);
             let keyed_ticket = keyed.map_or(u64::MAX, |id| self.entries[id].ticket);
             let id = ready.next_if(|id| self.entries[*id].ticket < keyed_ticket).or(keyed)?;
-            let (entry, is_keyed) = (&self.entries[id], keyed == Some(id));
+            let entry = &self.entries[id];
+            let is_keyed = keyed == Some(id);
             let is_stalled = entry.locks.intersects(self.stalled);
             if is_stalled && is_keyed {
                 self.set_aside.extend(self.keyed.remove(index));
@@ -242,20 +251,24 @@ impl<T: Default> Queue<T> {
     /// brings along other keyed entries that need no further locks, and its group.
     pub(crate) fn start(&mut self, id: EntryId, started: &mut Vec<EntryId>) {
         let entry = &mut self.entries[id];
-        let (locks, is_new) = (entry.locks, !std::mem::replace(&mut entry.has_started, true));
+        let locks = entry.locks;
+        let is_new = !std::mem::replace(&mut entry.has_started, true);
         self.locked = self.locked.union(locks);
         if entry.is_long {
-            (self.long, self.stalled) = (self.long.union(locks), self.stalled.union(locks));
+            self.long = self.long.union(locks);
+            self.stalled = self.stalled.union(locks);
         }
         if !(entry.is_keyed && is_new) {
             let index = self.ready.iter().position(|ready| *ready == id).expect("the entry is ready");
             return started.extend(self.ready.remove(index));
         }
-        let (home, mut index) = (entry.home, 0);
+        let home = entry.home;
+        let mut index = 0;
         for _ in 0..self.keyed.len().min(SEARCH_WINDOW) {
-            match self.keyed[index].locks.is_subset(locks) {
-                true => started.push(self.start_keyed(index)),
-                false => index += 1,
+            if self.keyed[index].locks.is_subset(locks) {
+                started.push(self.start_keyed(index))
+            } else {
+                index += 1
             }
         }
         if home.is_some() && self.keyed.len() >= GROUPING_BACKLOG_MIN && locks.len() < self.group_locks_max {
@@ -275,7 +288,8 @@ impl<T: Default> Queue<T> {
         let oldest = &self.entries[self.keyed[0].id];
         let older = self.ready.iter().map(|id| &self.entries[*id]).filter(|it| it.ticket < oldest.ticket);
         let reserved = older.fold(oldest.locks, |reserved, entry| reserved.union(entry.locks));
-        let (taken, mut index) = (self.locked.union(reserved).difference(held), 0);
+        let taken = self.locked.union(reserved).difference(held);
+        let mut index = 0;
         for _ in 0..self.keyed.len().min(GROUPING_WINDOW) {
             let next = &self.keyed[index];
             if next.home == home
@@ -294,7 +308,9 @@ impl<T: Default> Queue<T> {
 
     pub(crate) fn unlock(&mut self, partitions: PartitionSet) {
         if self.stalled.intersects(partitions) {
-            self.set_aside.drain(..).rev().for_each(|it| self.keyed.push_front(it));
+            for it in self.set_aside.drain(..).rev() {
+                self.keyed.push_front(it);
+            }
         }
         let Queue { locked, long, locked_at_tick, stalled, locked_at_check, .. } = self;
         for set in [locked, long, locked_at_tick, stalled, locked_at_check] {
@@ -306,16 +322,19 @@ impl<T: Default> Queue<T> {
     pub(crate) fn resume(&mut self, id: EntryId) {
         // Multi-partition entries that have left their lanes rely on this list for their mutual order.
         let entry = &self.entries[id];
-        match !entry.is_keyed && entry.locks.len() > 1 {
-            true => self.ready.push_front(id),
-            false => self.ready.push_back(id),
+        if !entry.is_keyed && entry.locks.len() > 1 {
+            self.ready.push_front(id)
+        } else {
+            self.ready.push_back(id)
         }
     }
 
     /// Removes a started entry and unblocks its successors.
     pub(crate) fn remove(&mut self, id: EntryId) {
         let Footprint { partitions, keys } = std::mem::take(&mut self.entries[id].order);
-        partitions.iter().for_each(|lane| self.end_turn(lane.into()));
+        for lane in partitions.iter() {
+            self.end_turn(lane.into());
+        }
         for key in keys {
             if self.last_with_key.get(&key) == Some(&id) {
                 self.last_with_key.remove(&key);
@@ -346,13 +365,17 @@ mod tests {
 
     fn footprint(keys: impl IntoIterator<Item = u16>) -> Footprint {
         let mut footprint = Footprint::default();
-        keys.into_iter().for_each(|key| footprint.add_in(key % PARTITIONS, key));
+        for key in keys {
+            footprint.add_in(key % PARTITIONS, key);
+        }
         footprint
     }
 
     fn start(queue: &mut Queue<()>) -> Vec<EntryId> {
         let mut started = Vec::new();
-        queue.find(|_| true).into_iter().for_each(|id| queue.start(id, &mut started));
+        for id in queue.find(|_| true) {
+            queue.start(id, &mut started);
+        }
         started
     }
 
@@ -365,9 +388,11 @@ mod tests {
     #[test]
     fn conflicting_entries_keep_their_order_across_restarts() {
         for seed in 0..50 {
-            let (mut rng, mut queue) = (SmallRng::seed_from_u64(seed), Queue::<()>::new(PARTITIONS));
+            let mut rng = SmallRng::seed_from_u64(seed);
+            let mut queue = Queue::<()>::new(PARTITIONS);
             let mut unfinished: Vec<(EntryId, Footprint)> = Vec::new();
-            let (mut jobs, mut parked) = (Vec::<(PartitionSet, Vec<EntryId>)>::new(), Vec::new());
+            let mut jobs = Vec::<(PartitionSet, Vec<EntryId>)>::new();
+            let mut parked = Vec::new();
             for step in 0..6000 {
                 match rng.random_range(0..7) {
                     0 if step < 2000 => {

@@ -54,7 +54,8 @@ impl Replies {
     /// Records a failed call.
     #[cold]
     pub(crate) fn fail(&mut self, batch: &Batch, call: &Call, failure: Failure) {
-        let (sink, received_us) = (batch.sink.clone(), batch.received_us);
+        let sink = batch.sink.clone();
+        let received_us = batch.received_us;
         self.failed.push(Failed { sink, received_us, call: (call.handle, failure) });
     }
 
@@ -93,7 +94,8 @@ impl Replies {
     fn all_failed(self, failure: &Failure) -> Replies {
         let mut failed = Vec::new();
         for (part, range) in self.ranges() {
-            let (sink, received_us) = (&part.sink, part.arrival.received_us);
+            let sink = &part.sink;
+            let received_us = part.arrival.received_us;
             for_each_handle(&self.bytes[range], |handle| {
                 failed.push(Failed { sink: sink.clone(), received_us, call: (handle, failure.clone()) });
             });
@@ -244,8 +246,9 @@ mod tests {
                 assert!(replies.is_empty() && replies.bytes.is_empty());
                 let fails = rng.random_ratio(1, 4);
                 for _ in 0..rng.random_range(0..20) {
-                    let (to, handle, at) =
-                        (rng.random_range(0..sinks.len()), rng.random(), rng.random_range(0..3));
+                    let to = rng.random_range(0..sinks.len());
+                    let handle = rng.random();
+                    let at = rng.random_range(0..3);
                     response::write_success(&mut replies.bytes, handle, Tables { count: 0, bytes: &[] });
                     let sink: Arc<dyn ReplySink> = sinks[to].clone();
                     replies.close_frame(&sink, at);

@@ -106,7 +106,9 @@ pub fn decode(bytes: &Bytes, partitions: u16) -> Result<Vec<Part>, RoundError> {
     let (_, mut rest) = split_receipts(body).ok_or(RoundError::Malformed)?;
     let mut parts: Vec<Part> = Vec::new();
     while rest.len() >= PART_HEADER_BYTES {
-        let (partition, flag, length) = (rest.get_u16_le(), rest.get_u8(), rest.get_u32_le() as usize);
+        let partition = rest.get_u16_le();
+        let flag = rest.get_u8();
+        let length = rest.get_u32_le() as usize;
         let first = parts.last().map_or(0, |last| last.partition + 1);
         if !(first..partitions).contains(&partition) || flag > 1 || length > rest.len() {
             return Err(RoundError::Malformed);

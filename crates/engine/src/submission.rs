@@ -36,7 +36,8 @@ impl Submission {
             (is_tiered || call.target == Target::All) && call.payload_kind == PayloadKind::Parameters
         };
         let footprints = batch.calls.iter().enumerate().filter(is_candidate).filter_map(|(index, call)| {
-            let (registered, parameters) = (registry.get(call.procedure), batch.parameters(call));
+            let registered = registry.get(call.procedure);
+            let parameters = batch.parameters(call);
             let footprint = footprint(&registered.procedure, ring, parameters)?;
             match call.target {
                 Target::Partition(id) => {

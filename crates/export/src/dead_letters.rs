@@ -43,7 +43,8 @@ pub(crate) fn append(caller: &Caller, letter: &DeadLetter<'_>) -> Result<(), Cal
 }
 
 fn batch_of(letter: &DeadLetter<'_>) -> Vec<u8> {
-    let (partition, offset) = (letter.partition.to_string(), letter.offset.to_string());
+    let partition = letter.partition.to_string();
+    let offset = letter.offset.to_string();
     let reason = &letter.reason[..letter.reason.floor_char_boundary(REASON_BYTES_MAX)];
     let fits = letter.value.len() + letter.key.map_or(0, <[u8]>::len) <= PAYLOAD_BYTES_MAX;
     let headers: [(&str, Option<&[u8]>); 5] = [

@@ -117,7 +117,8 @@ impl ExactlyOnce {
             return Ok(());
         };
         let (first, end) = self.partition_export.bounds(&self.caller)?;
-        let (position, reset) = (self.partition_export.position, self.export.reset);
+        let position = self.partition_export.position;
+        let reset = self.export.reset;
         let begin = retry::resume_offset(progress, position, (first, end), reset)?;
         self.partition_export.progress = super::progress::Progress::new(begin);
         self.partition_export.publish_position();

@@ -201,7 +201,9 @@ impl Exports {
     /// Stops all exports and waits until `deadline` for them to save their positions.
     pub fn stop(self, deadline: Instant) {
         self.stop.stop();
-        self.threads.into_iter().for_each(|thread| join(thread, deadline));
+        for thread in self.threads {
+            join(thread, deadline);
+        }
     }
 }
 

@@ -161,7 +161,8 @@ impl PartitionExport {
 
     fn start_save(&self, caller: &Caller, position: u64) -> Result<Pending<()>, CallError> {
         let PartitionExportStats { export, stream_name, partition, .. } = &*self.stats;
-        let (export, stream) = (export.clone(), stream_name.clone());
+        let export = export.clone();
+        let stream = stream_name.clone();
         caller.start(*partition, &ExportCommit { export, stream, next_offset: position as i64 })
     }
 
@@ -209,11 +210,13 @@ impl PartitionExport {
             if !self.progress.has_capacity() {
                 return Ok(SendOutcome::Partial);
             }
-            let (value, key) = (std::mem::take(&mut self.value), std::mem::take(&mut self.key));
+            let value = std::mem::take(&mut self.value);
+            let key = std::mem::take(&mut self.key);
             let mut message = Message { time_us, value, key, has_key: false };
             message.write(&self.encoder, row);
             let outcome = self.send_one(caller, producer, index, &message);
-            (self.value, self.key) = (message.value, message.key);
+            self.value = message.value;
+            self.key = message.key;
             if outcome? == SendOutcome::Partial {
                 return Ok(SendOutcome::Partial);
             }

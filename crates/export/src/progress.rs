@@ -218,7 +218,8 @@ impl Progress {
 
     fn clear(&mut self) {
         self.window.clear();
-        (self.in_flight_rows, self.in_flight_bytes) = (0, 0);
+        self.in_flight_rows = 0;
+        self.in_flight_bytes = 0;
         if self.poison.is_some_and(|poison| poison < self.acknowledged) {
             self.poison = None;
         }

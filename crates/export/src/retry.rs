@@ -118,7 +118,9 @@ mod tests {
         let mut backoff = Backoff::default();
         let waits: Vec<u64> = (0..9).map(|_| backoff.failed()).collect();
         assert_eq!(waits, [100, 200, 400, 800, 1_600, 3_200, 6_400, 10_000, 10_000]);
-        (0..100).for_each(|_| assert!(backoff.failed() == DELAY_MAX_MS));
+        for _ in 0..100 {
+            assert!(backoff.failed() == DELAY_MAX_MS);
+        }
         backoff.succeeded();
         assert_eq!(backoff.failed(), INITIAL_DELAY_MS);
     }

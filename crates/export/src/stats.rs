@@ -156,7 +156,8 @@ impl PartitionExportStats {
     /// Records a written Parquet file and its row count.
     pub(crate) fn record_file(&self, path: &str, rows: u64) {
         if let Some(lake) = &mut self.health.lock().files {
-            let (last_file, last_file_us) = (Some(path.to_string()), Some(clock::wall_us()));
+            let last_file = Some(path.to_string());
+            let last_file_us = Some(clock::wall_us());
             *lake = LakeFiles { files: lake.files + 1, last_file, last_file_us };
         }
         self.record_delivered(rows);

@@ -40,9 +40,10 @@ impl Topics {
             }
         }
         wanted.extend(checkpoint_topic.map(|name| TopicSpec { name, partitions: 1, is_compacted: true }));
-        let reason = match std::mem::take(&mut self.all_exist) {
-            true => None,
-            false => target::create_topics(caller, &target::config(export), &wanted)?,
+        let reason = if std::mem::take(&mut self.all_exist) {
+            None
+        } else {
+            target::create_topics(caller, &target::config(export), &wanted)?
         };
         let mut counts: Vec<(String, i32)> = Vec::new();
         for name in wanted.iter().map(|wanted| wanted.name) {

@@ -141,7 +141,8 @@ impl<'a> Cells<'a> {
     #[inline]
     fn tail(&mut self, ordinal: usize) -> Option<&'a [u8]> {
         if ordinal < self.next {
-            (self.rest, self.next) = (self.row.tail, 0);
+            self.rest = self.row.tail;
+            self.next = 0;
         }
         loop {
             let (length, rest) = self.rest.split_first_chunk().expect("a row's tail is well formed");

@@ -76,7 +76,8 @@ impl Decoder {
     /// Creates a decoder. Fails if there are more than 32,767 parameters, or this build lacks the format.
     pub fn new(parameters: &[Parameter], options: &Options) -> Result<Decoder, FormatError> {
         if parameters.len() > PARAMETERS_MAX {
-            let (table, count) = ("parameters".to_owned(), parameters.len());
+            let table = "parameters".to_owned();
+            let count = parameters.len();
             return Err(FormatError::TooMany { table, count, max: PARAMETERS_MAX });
         }
         let field = |(position, parameter): (usize, &Parameter)| Field {
@@ -202,7 +203,8 @@ impl Decoder {
         writer: &mut ParamWriter<'_>,
     ) -> Result<(), DecodeError> {
         if let Some(field) = &self.key_field {
-            let (name, position) = (&field.name, field.position);
+            let name = &field.name;
+            let position = field.position;
             let key = key.ok_or_else(|| DecodeError::NoKey { name: name.clone(), position })?;
             field.target.text(key, writer).map_err(|reason| field.error(format!("in the key: {reason}")))?;
         }

@@ -126,6 +126,6 @@ pub(crate) fn field_error(names: &[String], reason: &str) -> String {
     if names.is_empty() {
         return reason.to_owned();
     }
-    let path = Vec::from_iter(names.iter().rev().take(NAMES_MAX).map(String::as_str)).join(".");
+    let path = names.iter().rev().take(NAMES_MAX).map(String::as_str).collect::<Vec<_>>().join(".");
     format!("field {path:.200}: {reason:.300}")
 }

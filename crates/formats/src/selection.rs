@@ -46,7 +46,8 @@ impl Selection {
 
     /// Selects the fields at case-sensitive paths.
     pub(crate) fn by_path<'a>(paths: impl Iterator<Item = &'a [String]>) -> Selection {
-        let key = |path: &[String]| Vec::from_iter(path.iter().map(String::as_bytes)).join(&PATH_SEPARATOR);
+        let key =
+            |path: &[String]| path.iter().map(String::as_bytes).collect::<Vec<_>>().join(&PATH_SEPARATOR);
         Selection::new(paths.map(key), PATH_SEPARATOR)
     }
 
@@ -110,13 +111,13 @@ impl Selection {
     ) -> Vec<DeclaredFields> {
         /// Recursive unions can reach exponentially many types.
         const TYPES_MAX: usize = 64;
-        let mut pending = Vec::from_iter(root.into_iter().map(|it| (it, Position::ROOT, Vec::new())));
+        let mut pending: Vec<_> = root.into_iter().map(|it| (it, Position::ROOT, Vec::new())).collect();
         let mut found = Vec::new();
         while let Some((record, position, parent)) = pending.pop().filter(|_| found.len() < TYPES_MAX) {
             let mut names = Vec::new();
             for (name, types) in fields(record, position) {
                 if let Some(inner) = self.find(position, &name).filter(|inner| self.has_children(*inner)) {
-                    let path = Vec::from_iter(parent.iter().chain([&name]).cloned());
+                    let path: Vec<_> = parent.iter().chain([&name]).cloned().collect();
                     pending.extend(types.into_iter().map(|it| (it, inner, path.clone())));
                 }
                 names.push(name);

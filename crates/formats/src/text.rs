@@ -56,8 +56,8 @@ pub(crate) fn put_timestamp(micros: i64, out: &mut Vec<u8>) {
     }
     let time_of_day = micros.rem_euclid(MICROS_PER_DAY);
     // 32-bit division is faster than 64-bit division.
-    let (seconds, fraction) =
-        ((time_of_day / MICROS_PER_SECOND) as u32, (time_of_day % MICROS_PER_SECOND) as u32);
+    let seconds = (time_of_day / MICROS_PER_SECOND) as u32;
+    let fraction = (time_of_day % MICROS_PER_SECOND) as u32;
     let year = date.year as u32;
     let mut stamp = *b"0000-00-00 00:00:00.000000";
     let mut put = |at: usize, pair: u32| stamp[at..at + 2].copy_from_slice(&PAIRS[pair as usize]);

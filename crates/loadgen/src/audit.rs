@@ -125,7 +125,8 @@ pub struct Audit {
 impl Audit {
     /// Starts sending taps for cards 1 to `cards`, spread evenly across `nodes`.
     pub fn start(nodes: &[ServerAddress], per_second: f64, cards: i32) -> Audit {
-        let (log, stop) = (Arc::<Mutex<CallLog>>::default(), Arc::<StopSignal>::default());
+        let log = Arc::<Mutex<CallLog>>::default();
+        let stop = Arc::<StopSignal>::default();
         let per_second = per_second / nodes.len() as f64;
         let start = |node: &ServerAddress| {
             let gate = Gate { node: node.clone(), per_second, cards, log: log.clone(), stop: stop.clone() };
@@ -146,8 +147,11 @@ impl Audit {
     /// Stops sending taps and checks all of them by querying `node`.
     pub fn verify(&mut self, node: &ServerAddress) -> Result<AuditResults> {
         self.stop.stop();
-        self.gates.drain(..).for_each(|gate| gate.join().expect("a gate does not panic"));
-        let (log, mut connection) = (self.log.lock(), Connection::open(node)?);
+        for gate in self.gates.drain(..) {
+            gate.join().expect("a gate does not panic");
+        }
+        let log = self.log.lock();
+        let mut connection = Connection::open(node)?;
         let mut results = AuditResults { seen: log.seen, ..AuditResults::default() };
         for (page, outcomes) in log.outcomes.chunks(TAPS_PER_QUERY).enumerate() {
             let [from_us, to_us] = [page, page + 1].map(|page| time_ms(page * TAPS_PER_QUERY) * 1000);
@@ -163,7 +167,9 @@ impl Audit {
                 };
                 rows[((at_us - from_us) / 1000 / STEP_MS) as usize].push(accept);
             }
-            outcomes.iter().zip(&rows).for_each(|(&tap_outcome, rows)| results.add(tap_outcome, rows));
+            for (&tap_outcome, rows) in outcomes.iter().zip(&rows) {
+                results.add(tap_outcome, rows);
+            }
         }
         Ok(results)
     }
@@ -198,13 +204,14 @@ impl Gate {
         let log = self.log.clone();
         let mut pipeline =
             Pipeline::open(&self.node, WINDOW, move |tap, reply| log.lock().record(tap, &reply))?;
-        let (began, mut pacer) = (clock::now(), Pacer::new(self.per_second, 0));
+        let began = clock::now();
+        let mut pacer = Pacer::new(self.per_second, 0);
         while !self.stop.wait_until(clock::now() + Duration::from_millis(1)) {
             let now_us = began.elapsed().as_micros() as u64;
             while let Some(due_us) = pacer.take(now_us).filter(|_| !self.stop.is_stopped()) {
                 let tap = self.log.lock().begin();
-                let (card, station) =
-                    (1 + (tap % self.cards as usize) as i32, STATIONS[tap % STATIONS.len()].id);
+                let card = 1 + (tap % self.cards as usize) as i32;
+                let station = STATIONS[tap % STATIONS.len()].id;
                 pipeline.call("ValidateEntry", tap, began + Duration::from_micros(due_us), |params| {
                     params.put_i32(card).put_i64(time_ms(tap)).put_i32(station.into()).put_i8(1).put_i32(0);
                 })?;

@@ -67,9 +67,12 @@ impl TopicReader {
         let consumer = Consumer::from_config_and_context(&config, QuietContext).with_context(failed)?;
         let start_offsets = end_offsets(&consumer, topic).with_context(failed)?;
         consumer.subscribe(&[topic]).with_context(failed)?;
-        let (read, stop, expected) = (Arc::default(), Arc::new(StopSignal::default()), Arc::default());
-        let (on_value, worker_progress, worker_stop) =
-            (Box::new(on_value), Arc::clone(&read), Arc::clone(&stop));
+        let read = Arc::default();
+        let stop = Arc::new(StopSignal::default());
+        let expected = Arc::default();
+        let on_value = Box::new(on_value);
+        let worker_progress = Arc::clone(&read);
+        let worker_stop = Arc::clone(&stop);
         let worker =
             Worker { consumer, topic, start_offsets, on_value, read: worker_progress, stop: worker_stop };
         let worker_expected = Arc::clone(&expected);

@@ -101,7 +101,8 @@ impl LsmEngine {
 
     fn open_in(&self, path: &Path, partition: u32, list: &[DataFile]) -> io::Result<LsmTree> {
         self.link(path, partition, list)?;
-        let (next, visible) = (SequenceNumberCounter::new(0), SequenceNumberCounter::new(0));
+        let next = SequenceNumberCounter::new(0);
+        let visible = SequenceNumberCounter::new(0);
         let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(FILTER_BITS_PER_KEY));
         // Indexes and filters are partitioned and unpinned, so only their top levels stay in memory.
         let config = Config::new(path, next.clone(), visible.clone())
@@ -126,7 +127,8 @@ impl LsmEngine {
         })?;
         next.set(engine.get_highest_persisted_seqno().unwrap_or(0) + 1);
         visible.set(next.get());
-        let (files, descriptors) = (self.files.clone(), self.descriptors.clone());
+        let files = self.files.clone();
+        let descriptors = self.descriptors.clone();
         LsmTree::new(WorkingTree { engine, visible, path: path.into(), partition, files, descriptors }, list)
     }
 }

@@ -94,9 +94,12 @@ impl DataFiles {
 
 /// Reads a whole data file, and fails unless it has the expected length and checksum.
 pub fn verify(disk: &dyn Disk, path: &Path, expected: DataFile) -> io::Result<()> {
-    let compare = |file: Arc<dyn DiskFile>| match checksum(&*file, &mut io::sink())? == expected.crc {
-        true => Ok(()),
-        false => Err(io::Error::other("the file is corrupt: checksum mismatch")),
+    let compare = |file: Arc<dyn DiskFile>| {
+        if checksum(&*file, &mut io::sink())? == expected.crc {
+            Ok(())
+        } else {
+            Err(io::Error::other("the file is corrupt: checksum mismatch"))
+        }
     };
     open_complete(disk, path, expected).and_then(compare).map_err(|error| describe("read", path, &error))
 }
@@ -116,7 +119,8 @@ pub(crate) fn open_complete(
 
 /// Returns the CRC of a file, and passes its content to `copy`.
 pub(crate) fn checksum(file: &dyn DiskFile, copy: &mut dyn io::Write) -> io::Result<u32> {
-    let (bytes, mut buffer) = (file.len()?, Vec::new());
+    let bytes = file.len()?;
+    let mut buffer = Vec::new();
     (0..bytes).step_by(CHUNK_BYTES as usize).try_fold(0, |crc, offset| {
         buffer.resize(CHUNK_BYTES.min(bytes - offset) as usize, 0);
         file.read_at(offset, &mut buffer)?;

@@ -35,7 +35,8 @@ fn read(
     to: u32,
     direction: Direction,
 ) -> Result<Vec<[Vec<u8>; 2]>, DiskError> {
-    let (mut cursor, mut entries) = (tree.range(&key(from), &key(to), direction), Vec::new());
+    let mut cursor = tree.range(&key(from), &key(to), direction);
+    let mut entries = Vec::new();
     while let Some((key, value)) = cursor.next()? {
         entries.push([key.to_vec(), value.to_vec()]);
     }
@@ -53,9 +54,11 @@ fn check(tree: &dyn DiskView, model: &Model, from: u32, to: u32) {
 
 #[test]
 fn views_and_checkpoints_match_their_model_during_compaction() {
-    let (directory, rng) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let rng = &mut SmallRng::seed_from_u64(1);
     let (files, engine, mut tree) = open(directory.path(), || Ok(()));
-    let (mut model, mut versions) = (Model::new(), Vec::new());
+    let mut model = Model::new();
+    let mut versions = Vec::new();
     for round in 0..40 {
         let [put, deleted] = [(); 2].map(|()| rng.random_range(0..10_000));
         let mut batch = puts((put..put + 2_000).step_by(1 + round % 3), rng);
@@ -79,7 +82,9 @@ fn views_and_checkpoints_match_their_model_during_compaction() {
     assert!(!tree.purge().unwrap(), "earlier views delay a purge");
     for (view, list, model) in versions {
         check(&*engine.open(0, &list).unwrap().view().unwrap(), &model, 0, u32::MAX);
-        (0..12_000).step_by(50).for_each(|from| check(&*view, &model, from, from + 50));
+        for from in (0..12_000).step_by(50) {
+            check(&*view, &model, from, from + 50);
+        }
     }
     let view = tree.view().unwrap();
     assert!(tree.purge().unwrap());
@@ -94,13 +99,16 @@ fn reads_are_exact_at_every_block_and_filter_boundary() {
     let model: Model = (0..6_000).map(|number| (key(2 * number), key(number).repeat(100))).collect();
     write(&*tree, &model.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect());
     let view = tree.view().unwrap();
-    (0..12_002).for_each(|from| check(&*view, &model, from, from + 3));
+    for from in 0..12_002 {
+        check(&*view, &model, from, from + 3);
+    }
     assert!((0..6_000).filter(|number| view.may_contain(&key(2 * number + 1))).count() < 100);
 }
 
 #[test]
 fn mass_deletion_is_compacted_away() {
-    let (directory, rng) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let rng = &mut SmallRng::seed_from_u64(1);
     let (_, engine, tree) = open(directory.path(), || Ok(()));
     write(&*tree, &puts(0..100, rng));
     write(&*tree, &(0..100).map(|number| (key(number), None)).collect());
@@ -110,7 +118,8 @@ fn mass_deletion_is_compacted_away() {
 
 #[test]
 fn failed_writes_and_compactions_leave_no_files() {
-    let (directory, rng) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let rng = &mut SmallRng::seed_from_u64(1);
     let (_, engine, tree) = open(directory.path(), || Err(io::ErrorKind::StorageFull.into()));
     write(&*tree, &puts(0..10_000, rng));
     write(&*tree, &Batch::new());
@@ -122,15 +131,19 @@ fn failed_writes_and_compactions_leave_no_files() {
 
 #[test]
 fn writer_compacts_if_nobody_else_does() {
-    let (directory, rng) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let rng = &mut SmallRng::seed_from_u64(1);
     let (_, _, tree) = open(directory.path(), || Ok(()));
-    (0..35).for_each(|_| write(&*tree, &puts(0..2, rng)));
+    for _ in 0..35 {
+        write(&*tree, &puts(0..2, rng));
+    }
     assert_eq!(tree.size().files, 4);
 }
 
 #[test]
 fn corrupt_data_file_never_yields_wrong_entries() {
-    let (directory, rng) = (tempfile::tempdir().unwrap(), &mut SmallRng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    let rng = &mut SmallRng::seed_from_u64(1);
     let (files, engine, tree) = open(directory.path(), || Ok(()));
     write(&*tree, &puts(0..10, rng));
     let list = tree.checkpoint().unwrap();

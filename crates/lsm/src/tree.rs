@@ -78,9 +78,11 @@ impl LsmTree {
 
     /// Makes the engine's current version visible, and adds the size of its new tables to `written`.
     fn publish(&self, state: &mut State, list: &[DataFile], written: &AtomicU64) -> io::Result<()> {
-        let (tree, before) = (&self.tree, state.latest.version.read().clone());
+        let tree = &self.tree;
+        let before = state.latest.version.read().clone();
         let (seqno, current) = loop {
-            let (seqno, current) = (tree.visible.get(), tree.engine.current_version());
+            let seqno = tree.visible.get();
+            let current = tree.engine.current_version();
             if seqno == tree.visible.get() {
                 break (seqno, current);
             }
@@ -124,7 +126,8 @@ impl LsmTree {
         // The table size also determines the size of level 1, which every flush is merged into.
         let table_bytes = (self.size().bytes / 256).clamp(2 << 20, 64 << 20);
         self.modify(|| {
-            let (before, watermark) = (self.tree.visible.get(), self.state.lock().watermark());
+            let before = self.tree.visible.get();
+            let watermark = self.state.lock().watermark();
             compact(table_bytes, watermark).map_err(io_error)?;
             if self.tree.visible.get() == before {
                 return Ok(false);
@@ -159,7 +162,8 @@ impl Tree for LsmTree {
     }
 
     fn write(&self, fill: Fill<'_>) -> Result<(), DiskError> {
-        let (engine, failed) = (&self.tree.engine, |error| self.write_error(io_error(error)));
+        let engine = &self.tree.engine;
+        let failed = |error| self.write_error(io_error(error));
         // The background thread reports compaction errors.
         while engine.l0_run_count() >= LEVEL_0_RUNS_BUSY && self.compact_level().unwrap_or(false) {}
         if engine.l0_run_count() >= LEVEL_0_RUNS_MAX {
@@ -189,7 +193,8 @@ impl Tree for LsmTree {
     }
 
     fn checkpoint(&self) -> io::Result<Vec<DataFile>> {
-        let (WorkingTree { files, partition, .. }, version) = (&*self.tree, self.version());
+        let WorkingTree { files, partition, .. } = &*self.tree;
+        let version = self.version();
         let link = |file: &Arc<TableFile>| {
             let path = files.path(*partition, file.id);
             match fs::hard_link(&*file.table.path, &path) {
@@ -221,7 +226,8 @@ impl Tree for LsmTree {
     }
 
     fn release(&self) -> io::Result<()> {
-        let (engine, mut state) = (&self.tree.engine, self.state.lock());
+        let engine = &self.tree.engine;
+        let mut state = self.state.lock();
         let watermark = state.watermark();
         if watermark == state.released && !state.has_failed {
             return Ok(());
@@ -242,7 +248,8 @@ impl Tree for LsmTree {
     fn size(&self) -> TreeSize {
         let version = self.version();
         let sum = |measure: fn(&TableFile) -> u64| version.tables().map(|file| measure(file)).sum::<u64>();
-        let (bytes, entries) = (sum(|file| file.bytes), sum(|file| file.table.metadata.item_count));
+        let bytes = sum(|file| file.bytes);
+        let entries = sum(|file| file.table.metadata.item_count);
         let live = entries.saturating_sub(2 * sum(|file| file.table.tombstone_count()));
         TreeSize {
             files: sum(|_| 1),

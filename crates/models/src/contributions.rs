@@ -57,18 +57,21 @@ impl Scorer {
         if rows < SAMPLED_ROWS_MIN {
             return None;
         }
-        let (mut order, mut random) = (Vec::from_iter(0..count), 1_u64);
+        let mut order = Vec::from_iter(0..count);
+        let mut random = 1_u64;
         let changes = self.background.iter().take(rows).filter_map(|row| {
             for position in 1..count {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 order.swap(position, (random >> 33) as usize % (position + 1));
             }
-            let (mut row, mut changes) = (row.clone(), vec![0.0; count]);
+            let mut row = row.clone();
+            let mut changes = vec![0.0; count];
             let mut before = self.predict(row.iter().copied())?;
             for &input in &order {
                 row[input] = inputs[input];
                 let after = self.predict(row.iter().copied())?;
-                (changes[input], before) = (after - before, after);
+                changes[input] = after - before;
+                before = after;
             }
             Some(changes)
         });
@@ -164,7 +167,8 @@ impl Trees<'_> {
     /// Credits each split on the event's paths with the change of the expected leaf value (Saabas, 2014).
     fn path_changes(&self) -> Option<Vec<f64>> {
         let nodes = &self.forest.nodes;
-        let (mut means, mut values) = (vec![0.0; nodes.len()], vec![0.0; self.inputs]);
+        let mut means = vec![0.0; nodes.len()];
+        let mut values = vec![0.0; self.inputs];
         for position in self.forest.bottom_up().ok()? {
             means[position] = match &nodes[position] {
                 Node::Branch(branch) => {
@@ -193,10 +197,12 @@ impl Trees<'_> {
     }
 
     fn visit(&self, position: usize, depth: usize, traversal: &mut Traversal) -> Option<()> {
-        let (node, length) = (&self.forest.nodes[position], traversal.path.len());
+        let node = &self.forest.nodes[position];
+        let length = traversal.path.len();
         traversal.budget = traversal.budget.checked_sub(length + 4).filter(|_| depth < DEPTH_MAX)?;
         let Node::Branch(branch) = node else { return traversal.distribute(self.leaf(node)) };
-        let (input, taken) = (self.origins[branch.input as usize], self.forest.side(branch, &self.row));
+        let input = self.origins[branch.input as usize];
+        let taken = self.forest.side(branch, &self.row);
         let index = traversal.path.iter().position(|it| it.input == input).unwrap_or(length);
         if index == length {
             traversal.path.push(Condition { input, share: 1.0, holds: true });
@@ -238,7 +244,8 @@ impl Traversal {
         }
         for &Condition { input, share, holds } in &self.path {
             // Divide the product by this input's factor.
-            let (mut quotient, mut sum) = (0.0, 0.0);
+            let mut quotient = 0.0;
+            let mut sum = 0.0;
             for k in (0..length).rev() {
                 quotient = if holds { product[k + 1] - share * quotient } else { product[k] / share };
                 sum += quotient * weights[k];

@@ -204,7 +204,8 @@ impl Forest {
         match branch.test {
             Test::Equal => input == branch.threshold,
             Test::InSet => {
-                let (set, code) = (&self.sets[branch.threshold as usize], input as u32);
+                let set = &self.sets[branch.threshold as usize];
+                let code = input as u32;
                 let word = set.binary_search_by_key(&(code / 32), |(index, _)| *index);
                 input >= 0.0 && word.is_ok_and(|word| set[word].1 & (1 << (code % 32)) != 0)
             }

@@ -86,7 +86,8 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
     require!(tree.get("is_linear") != Some("1"), "linear trees are not supported; train without linear_tree");
     let leaves = tree.number::<u32>("num_leaves")? as usize;
     let branches = leaves.checked_sub(1).ok_or("num_leaves is 0")?;
-    let (root, first_set) = (forest.begin_tree(branches + leaves)?, forest.sets.len());
+    let root = forest.begin_tree(branches + leaves)?;
+    let first_set = forest.sets.len();
     let sets: usize = tree.number("num_cat")?;
     require!(sets <= branches, "num_cat exceeds the number of splits");
     if sets > 0 {
@@ -102,11 +103,14 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
         Err(_) if (!child as usize) < leaves => Ok((root + branches + !child as usize) as u32),
         _ => Err(format!("node {child} does not exist")),
     };
-    let (inputs, thresholds) =
-        (tree.list("split_feature", branches)?, tree.list::<f64>("threshold", branches)?);
-    let (left, right) = (tree.list("left_child", branches)?, tree.list("right_child", branches)?);
+    let inputs = tree.list("split_feature", branches)?;
+    let thresholds = tree.list::<f64>("threshold", branches)?;
+    let left = tree.list("left_child", branches)?;
+    let right = tree.list("right_child", branches)?;
     for (node, flags) in tree.list::<u8>("decision_type", branches)?.into_iter().enumerate() {
-        let (threshold, is_categorical, is_left) = (thresholds[node], flags & 1 != 0, flags & 2 != 0);
+        let threshold = thresholds[node];
+        let is_categorical = flags & 1 != 0;
+        let is_left = flags & 2 != 0;
         let (test, threshold, missing_passes) = match flags >> 2 {
             _ if is_categorical => (Test::InSet, first_set as f64 + threshold, false),
             // The input was never missing in training, so LightGBM replaces NaN with zero.
@@ -114,7 +118,8 @@ fn append_tree(tree: &Section<'_>, class: usize, forest: &mut Forest) -> Result<
             1 => (Test::NonzeroAtMost, threshold, is_left),
             _ => (Test::AtMost, threshold, is_left),
         };
-        let (input, children) = (inputs[node], [child(left[node])?, child(right[node])?]);
+        let input = inputs[node];
+        let children = [child(left[node])?, child(right[node])?];
         forest.nodes.push(Node::Branch(Branch { input, test, threshold, children, missing_passes }));
     }
     for value in tree.list("leaf_value", leaves)? {

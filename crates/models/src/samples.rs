@@ -57,7 +57,8 @@ impl Samples {
         let positions: std::collections::BTreeMap<&str, usize> = header.iter().copied().zip(0..).collect();
         let named: Vec<usize> =
             model.input_names.iter().filter_map(|name| positions.get(&**name).copied()).collect();
-        let (expected, found) = (model.inputs.len(), header.len());
+        let expected = model.inputs.len();
+        let found = header.len();
         let columns = if named.len() == expected { named } else { (0..found).collect() };
         require!(
             columns.len() == expected,
@@ -100,7 +101,8 @@ impl Samples {
     /// Fails if a cell is invalid or a score differs. The message names an option that would fix all rows,
     /// if there is one.
     pub fn verify(&self, mut scorer: Scorer) -> Result<Scorer, ModelError> {
-        let (mut background, mut wrong) = (Vec::new(), Vec::new());
+        let mut background = Vec::new();
+        let mut wrong = Vec::new();
         for (position, row) in self.rows.iter().enumerate() {
             let inputs = self.encode(row, &scorer)?;
             if !row.matches(&scorer, &inputs) {
@@ -114,15 +116,16 @@ impl Samples {
             scorer.background = background;
             return Ok(scorer);
         };
-        let remedy = self.matching_option(&scorer).unwrap_or_else(|| match wrong.iter().all(|it| it.2) {
-            true => {
+        let remedy = self.matching_option(&scorer).unwrap_or_else(|| {
+            if wrong.iter().all(|it| it.2) {
                 "all of them have missing values, which a converter may handle differently; train with an \
                  imputer, or save an XGBoost or LightGBM model in its own format"
                     .into()
-            }
-            false => "write the samples from this model, with the columns in training order, or see \
+            } else {
+                "write the samples from this model, with the columns in training order, or see \
                       \"Score differences\" in docs/guides/models.md"
-                .into(),
+                    .into()
+            }
         });
         let [found, expected] =
             [*found, row.score].map(|it| it.map_or("nothing".into(), |it| format!("{it:.6}")));
@@ -136,7 +139,8 @@ impl Samples {
 
     /// Returns the change to the options that makes all rows match, if any.
     fn matching_option(&self, scorer: &Scorer) -> Option<String> {
-        let (class, missing) = (scorer.class, scorer.missing);
+        let class = scorer.class;
+        let missing = scorer.missing;
         let markers =
             MISSING_MARKERS.map(|marker| (class, Some(marker), format!("set `missing = {marker}`")));
         let classes =

@@ -33,7 +33,8 @@ impl Scorer {
     ///
     /// Fails if the class does not exist, or if it is omitted and the model has more than two.
     pub fn new(model: Arc<Model>, class: Option<usize>, missing: Option<f64>) -> Result<Scorer, ModelError> {
-        let (count, last) = (model.outputs.len(), model.outputs.len() - 1);
+        let count = model.outputs.len();
+        let last = model.outputs.len() - 1;
         require!(
             class.is_some() || count <= 2,
             "model has {count} classes; set `class` to a column of predict_proba, from 0 to {last}"

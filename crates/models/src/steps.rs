@@ -214,7 +214,8 @@ impl Model {
         self.operations += match &step {
             Step::Forest(row, forest) => row.len().max(forest.outputs()) + forest.validate(row.len())?,
             Step::Dense(row, weights) => {
-                let (count, width) = (weights.len(), row.len());
+                let count = weights.len();
+                let width = row.len();
                 require!(
                     count > 0 && count.is_multiple_of(width),
                     "found {count} weights for {width} inputs"

@@ -170,7 +170,8 @@ fn objective(name: &str, base_score: &str) -> Result<(Link, Vec<f64>), String> {
 }
 
 fn translate(Document { learner }: Document) -> Result<Model, String> {
-    let (parameters, booster) = (learner.learner_model_param, learner.gradient_booster);
+    let parameters = learner.learner_model_param;
+    let booster = learner.gradient_booster;
     let targets = parameters.num_target.as_deref().unwrap_or("1");
     require!(targets == "1", "num_target is {targets:.40}; train a model for each target");
     let (link, bases) = objective(&learner.objective.name, &parameters.base_score)?;
@@ -286,8 +287,9 @@ impl Tree {
             self.split_conditions.len(),
         ];
         require!(count > 0 && lengths == [count; 4], "node arrays are empty or differ in length");
-        let (root, first_set, mut codes) =
-            (forest.begin_tree(count)?, forest.sets.len(), &self.categories[..]);
+        let root = forest.begin_tree(count)?;
+        let first_set = forest.sets.len();
+        let mut codes = &self.categories[..];
         let sets = self.categories_sizes.len();
         require!(sets <= count && sets == self.categories_nodes.len(), "category arrays differ in length");
         for size in self.categories_sizes.iter() {
@@ -303,7 +305,8 @@ impl Tree {
                 forest.nodes.push(Node::Leaf(Weight::new(class, value * scale)?));
                 continue;
             }
-            let (left, right) = (child(self.left_children[node])?, child(self.right_children[node])?);
+            let left = child(self.left_children[node])?;
+            let right = child(self.right_children[node])?;
             let input = self.split_indices[node].try_into().unwrap_or(u32::MAX);
             let is_left = self.default_left[node] != 0;
             let (test, threshold, children, missing_passes) = match self.split_type.get(node) {

@@ -20,7 +20,8 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// Creates a diagnostic without the optional fields.
     pub fn new(severity: &str, sqlstate: &str, message: impl Into<String>) -> Diagnostic {
-        let (severity, sqlstate) = (severity.to_string(), sqlstate.to_string());
+        let severity = severity.to_string();
+        let sqlstate = sqlstate.to_string();
         Diagnostic { severity, sqlstate, message: message.into(), ..Diagnostic::default() }
     }
 }

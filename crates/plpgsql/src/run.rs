@@ -64,7 +64,8 @@ impl Program {
     ///
     /// Returns an exception that no handler caught. The caller must then roll back the transaction.
     pub fn run(&self, variables: &mut Variables<'_>, omitted: u128, host: &mut impl Host) -> Result<()> {
-        let (cells, caught) = (Vec::with_capacity(16), Vec::new());
+        let cells = Vec::with_capacity(16);
+        let caught = Vec::new();
         let mut machine = Machine { program: self, variables, host, steps: 0, cells, caught };
         machine.set_row_count(0)?;
         for (target, default) in self.defaults.iter().filter(|(target, _)| omitted >> target.slot & 1 == 1) {
@@ -209,7 +210,9 @@ impl<H: Host> Machine<'_, '_, H> {
                     Datum::Integer(number) => Ok(number),
                     _ => fail("22004", "the bounds and the step of a FOR loop cannot be null"),
                 };
-                let (first, last, step) = (bound(&bounds[0])?, bound(&bounds[1])?, bound(&bounds[2])?);
+                let first = bound(&bounds[0])?;
+                let last = bound(&bounds[1])?;
+                let step = bound(&bounds[2])?;
                 if step <= 0 {
                     return fail("22023", "the BY value of a FOR loop must be greater than zero");
                 }
@@ -431,7 +434,10 @@ impl<H: Host> Machine<'_, '_, H> {
             Some(Ok(None)) => fail("22004", "an option of RAISE cannot be null"),
             text => text.unwrap_or(Ok(None)),
         };
-        let (condition, message, detail, hint) = (option(0)?, option(1)?, option(2)?, option(3)?);
+        let condition = option(0)?;
+        let message = option(1)?;
+        let detail = option(2)?;
+        let hint = option(3)?;
         let condition =
             condition.as_deref().filter(|code| *code != "00000").unwrap_or(match raise.severity {
                 "ERROR" => "P0001",

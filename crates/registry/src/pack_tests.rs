@@ -178,7 +178,8 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
     database.now_us =
         timestamp::parse_iso8601(&first.at).map_or(database.now_us, |first_us| first_us - 1_000_000);
     for (list, entries) in &case.lists {
-        let (key, policies) = (TokenKey::for_test_cases(), database.registry().policies());
+        let key = TokenKey::for_test_cases();
+        let policies = database.registry().policies();
         let entries =
             entries.iter().map(|entry| lists::entry_normalizer(policies, list, Some(&key))(&entry.0));
         let entries: Vec<String> = entries.collect::<Result<_, _>>().map_err(|error| error.to_string())?;
@@ -190,7 +191,8 @@ fn run_case(registry: Registry, policy: &Policy, case: &Case, step: Step<'_>) ->
             insert(&mut database, table, row)?;
         }
     }
-    let (mut latest_us, mut ids) = (i64::MIN, BTreeSet::new());
+    let mut latest_us = i64::MIN;
+    let mut ids = BTreeSet::new();
     for (number, event) in case.events.iter().enumerate() {
         let at_us = timestamp::parse_iso8601(&event.at).ok_or_else(|| {
             format!(
@@ -266,7 +268,8 @@ fn prepare(
         step().map_err(Abort::user)?;
         for keys in keys.chunks(SCHEDULE_BATCH) {
             step().map_err(Abort::user)?;
-            let (policy, keys) = (policy.clone(), keys.to_vec());
+            let policy = policy.clone();
+            let keys = keys.to_vec();
             database.call_system(&ScheduleStep { policy, period_us: at_us, keys, is_due: false })?;
         }
     }
@@ -347,7 +350,9 @@ fn submit_event(
     let inputs = inputs.or(policy.trigger.kafka.as_ref().map(|kafka| &kafka.inputs));
     let inputs =
         inputs.ok_or("the policy needs an [http] or [kafka] section to define its message format")?;
-    let (body, event, mut parameters) = (body.to_string(), &policy.event, Vec::new());
+    let body = body.to_string();
+    let event = &policy.event;
+    let mut parameters = Vec::new();
     // A misspelled field fails the case, which could otherwise pass without exercising the rules.
     if let Err(error) | Ok(Some(error)) =
         json_event::read(body.as_bytes(), inputs, event.fields(), event.unknown_fields, &mut parameters)
@@ -356,7 +361,7 @@ fn submit_event(
     }
     let parameters =
         prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), &parameters)
-            .map_err(|e| e.to_string())?;
+            .map_err(|error| error.to_string())?;
     let parameters = ParamReader::new(&parameters).expect("the parameters were just encoded");
     let parameters = parameters.map(|value| value.ok().and_then(|value| value.to_value()));
     let mut parameters =

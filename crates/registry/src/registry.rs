@@ -377,7 +377,8 @@ impl Registry {
     /// Returns the sources of the new schemas that contain seed rows. A schema is new if none of its tables
     /// exist in `data`. A schema without tables counts as new if the schema before it is new.
     pub(crate) fn new_sources(&self, data: &Catalog) -> Vec<&ddl::Source> {
-        let (mut sources, mut is_new) = (Vec::new(), false);
+        let mut sources = Vec::new();
+        let mut is_new = false;
         for Schema { tables, source } in &self.schemas {
             if !tables.is_empty() {
                 is_new = tables.iter().all(|table| data.find(table).is_none());
@@ -399,7 +400,8 @@ impl Registry {
             return Err(RegistryError::DuplicateProcedure(procedure.name.clone()));
         }
         if let Some(table) = procedure.reads_tables.iter().find(|table| self.catalog.find(table).is_none()) {
-            let (procedure, table) = (procedure.name.clone(), table.clone());
+            let procedure = procedure.name.clone();
+            let table = table.clone();
             return Err(RegistryError::UnknownTable { procedure, table });
         }
         Ok(())
@@ -422,8 +424,8 @@ impl Registry {
         let reads_tables = procedure.reads_tables.iter().filter_map(|table| self.catalog.find(table));
         let reads_tables = reads_tables.collect();
         let evaluated_policy = self.evaluated_policies.get(&procedure.name).cloned();
-        let (tables, token_columns) =
-            (tables.into(), self.token_columns.clone().filter(|_| origin != Origin::Pack));
+        let tables = tables.into();
+        let token_columns = self.token_columns.clone().filter(|_| origin != Origin::Pack);
         let serial = NEXT_SERIAL.fetch_add(1, Ordering::Relaxed);
         self.procedures.push(RegisteredProcedure {
             id,
@@ -483,8 +485,10 @@ impl Registry {
         next.token_key = self.token_key.clone();
         next.event_readers = self.event_readers.clone();
         next.factories = self.factories.clone();
-        (next.schemas, next.declared) = (self.schemas.clone(), self.declared.clone());
-        (next.tasks, next.warnings) = (self.tasks.clone(), self.warnings.clone());
+        next.schemas = self.schemas.clone();
+        next.declared = self.declared.clone();
+        next.tasks = self.tasks.clone();
+        next.warnings = self.warnings.clone();
         next.lacks_compiled_schemas = self.lacks_compiled_schemas;
         next
     }

@@ -97,7 +97,8 @@ impl SchemaChange {
         text: impl Into<ddl::Input<'a>>,
         now_us: i64,
     ) -> Result<(SchemaChange, Vec<DdlWarning>), SchemaChangeError> {
-        let (mut after, text) = ((**registry.catalog()).clone(), text.into());
+        let mut after = (**registry.catalog()).clone();
+        let text = text.into();
         let warnings = ddl::change(&mut after, text)?;
         pack_schema::drop_unused_topics(registry.catalog(), &mut after);
         topic_owners::release(&mut after, &ddl::dropped_topics(registry.catalog(), text));
@@ -146,7 +147,8 @@ impl SchemaChange {
         pack: &PackDef,
         now_us: i64,
     ) -> Result<SchemaChange, SchemaChangeError> {
-        let (before, declared) = (registry.catalog().clone(), ddl::parse(&ddl::pack_text(pack))?);
+        let before = registry.catalog().clone();
+        let declared = ddl::parse(&ddl::pack_text(pack))?;
         let after = ddl::declare(&before, &declared, &Declarations::new())?;
         SchemaChange::new(registry, before, after, None, now_us)
     }
@@ -566,10 +568,8 @@ mod tests {
             let running = with(&first).bind(store.catalog().clone());
             let mut deployment = SchemaChange::by_pack(&running, &deployed, DEPLOYED_US).expect("valid").0;
             deployment.run(&mut [&mut store]).expect("the change succeeds");
-            let (running, text) = (
-                running.bind(store.catalog().clone()),
-                "ALTER TABLE e ALTER USING TTL 400 DAYS ON COLUMN at",
-            );
+            let running = running.bind(store.catalog().clone());
+            let text = "ALTER TABLE e ALTER USING TTL 400 DAYS ON COLUMN at";
             let mut alteration = SchemaChange::by_ddl(&running, text, DEPLOYED_US).expect("valid").0;
             alteration.run(&mut [&mut store]).expect("the change succeeds");
 
@@ -612,7 +612,8 @@ mod tests {
         };
         let error_message =
             |change: Result<(), SchemaChangeError>| change.expect_err("path conflict").to_string();
-        let (a, b) = (pack("a", "/check"), pack("b", "/check"));
+        let a = pack("a", "/check");
+        let b = pack("b", "/check");
         let conflict_message = |owner: &str, newcomer: &str| {
             format!(
                 "pack {newcomer}: check.toml:6:8: error: policy check_{owner} of pack {owner} already \
@@ -639,7 +640,8 @@ mod tests {
         let mut stores = [(), ()].map(|()| Store::new(Arc::default()));
         let registry = start(&mut stores, DDL);
         let plan = |text| SchemaChange::by_ddl(&registry, text, 2).expect("valid change").0;
-        let (mut first, mut second) = (plan("DROP TABLE u"), plan("CREATE TABLE v (x INTEGER)"));
+        let mut first = plan("DROP TABLE u");
+        let mut second = plan("CREATE TABLE v (x INTEGER)");
         let [a, b] = &mut stores;
         first.run(&mut [a, b]).expect("the change succeeds");
         let error = second.run(&mut [a, b]).expect_err("the plan is stale").to_string();

@@ -67,7 +67,8 @@ impl Writer<'_, '_> {
     fn run(&mut self, statement: &Piece<'_>) -> Result<(), Abort> {
         let registry = self.registry;
         if !statement.word().starts_with("EXEC") {
-            let (name, sql) = (statement.word(), Some(statement.text.to_string()));
+            let name = statement.word();
+            let sql = Some(statement.text.to_string());
             let declaration = ProcedureDecl { name, sql, ..ProcedureDecl::default() };
             let procedure = sql::procedure(&declaration, registry.catalog(), &|name| {
                 Err(sql::SqlError::syntax(format!("cannot call {name} here")))
@@ -103,12 +104,14 @@ impl Writer<'_, '_> {
         registered: Option<&RegisteredProcedure>,
         values: &[Value],
     ) -> Result<(), Abort> {
-        let (mut parameters, mut response) = (Vec::new(), Vec::new());
+        let mut parameters = Vec::new();
+        let mut response = Vec::new();
         let mut writer = ParamWriter::new(&mut parameters);
         values.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
         let tables = registered.map_or(&[][..], |registered| &registered.tables);
-        let (now_us, seed) = (self.now_us, self.now_us as u64);
+        let now_us = self.now_us;
+        let seed = self.now_us as u64;
         let code = match &procedure.code {
             Code::Single(code) => code,
             Code::Multi(code) => {
@@ -137,7 +140,9 @@ impl Writer<'_, '_> {
             let tx = Tx::new(store, tables, now_us, seed).in_partition(partition);
             let mut tx = tx.with_policy(registered.and_then(|registered| registered.rule_evaluator()));
             let outcome = code(&mut tx, &parameters, &mut Results::new(&mut response));
-            scope.into_iter().for_each(|scope| store.guard(scope));
+            for scope in scope {
+                store.guard(scope);
+            }
             outcome?;
         }
         Ok(())

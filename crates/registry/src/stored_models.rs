@@ -211,7 +211,8 @@ fn begin(tx: &mut Tx<'_>, call: ModelBegin) -> Result<StoredModel, Abort> {
         None => {}
     }
     let all = list(tx.store());
-    let (files, total) = (all.len() + 1, all.iter().map(|model| model.bytes).sum::<u64>() + bytes);
+    let files = all.len() + 1;
+    let total = all.iter().map(|model| model.bytes).sum::<u64>() + bytes;
     if total > total_bytes_max || files > FILES_MAX {
         return Err(Abort::user(format!(
             "the stored models would total {total} bytes in {files} files, but the limits are \
@@ -228,7 +229,8 @@ fn append(tx: &mut Tx<'_>, call: ModelAppend) -> Result<StoredModel, Abort> {
     if chunk < model.chunks {
         return Ok(model);
     }
-    let (next, expected) = (model.chunks, CHUNK_BYTES.min(model.missing_bytes() as usize));
+    let next = model.chunks;
+    let expected = CHUNK_BYTES.min(model.missing_bytes() as usize);
     if expected == 0 {
         return Err(Abort::user(format!("invalid chunk {chunk}: the model has only {next} chunks")));
     }

@@ -267,7 +267,9 @@ impl Database {
     pub fn change(&mut self, mut change: crate::schema_change::SchemaChange) {
         tollgate_procedures::tasks::Task::run(&mut change, &mut self.stores.iter_mut().collect::<Vec<_>>())
             .expect("the stored rows fit the new schema");
-        self.stores.iter_mut().for_each(|store| store.release_to(store.mark()));
+        for store in self.stores.iter_mut() {
+            store.release_to(store.mark());
+        }
         self.registry = self.registry.bind(change.after().clone());
     }
 
@@ -337,7 +339,9 @@ impl Database {
         shared_lists::publish(&mut Vec::from_iter(&mut self.stores));
         let registered = self.registry.get(id);
         let procedure = &registered.procedure;
-        let (now_us, seed, held) = (self.last_us, self.last_us as u64, self.last_held);
+        let now_us = self.last_us;
+        let seed = self.last_us as u64;
+        let held = self.last_held;
         let stores = (0..).zip(&mut self.stores).filter(|(partition, _)| held.contains(*partition));
         let mut stores = Vec::from_iter(stores.map(|(_, store)| store));
         let marks: Vec<Savepoint> = stores.iter().map(|store| store.mark()).collect();

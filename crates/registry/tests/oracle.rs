@@ -58,7 +58,8 @@ impl Oracle {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
-        let (station, at_us) = (station as i16, at_ms * 1000);
+        let station = station as i16;
+        let at_us = at_ms * 1000;
         let Some(card) = self.cards.get(&card_id).cloned() else {
             self.record(card_id, at_us, station, 1, 0, 0);
             return Ok((0, "Card Invalid".into()));
@@ -113,7 +114,8 @@ impl Oracle {
         if !(1..=i32::from(STATIONS)).contains(&station) {
             return Err(format!("unknown station {station}"));
         }
-        let (station, at_us) = (station as i16, at_ms * 1000);
+        let station = station as i16;
+        let at_us = at_ms * 1000;
         self.record(card_id, at_us, station, -1, 0, 1);
         let rides = self.rides.entry(card_id).or_default();
         let latest = (0..rides.len()).filter(|&i| rides[i].0 <= at_us).max_by_key(|&i| rides[i].0);
@@ -262,7 +264,8 @@ fn pick_time(rng: &mut SmallRng, clock_ms: i64, recent: &[i64]) -> i64 {
 fn run(calls: u32, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let start_ms = 1_700_000_000_000;
-    let (mut oracle, mut system) = (Oracle::default(), SystemUnderTest::new());
+    let mut oracle = Oracle::default();
+    let mut system = SystemUnderTest::new();
     setup(&mut oracle, &mut system, &mut rng, start_ms * 1000);
     let mut clock_ms = start_ms;
     let mut recent: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
@@ -326,9 +329,9 @@ fn compare_rows(oracle: &Oracle, system: &SystemUnderTest) {
     }
     let sorted = |events: &BTreeMap<i32, Vec<Event>>| {
         let mut all = events.clone();
-        all.values_mut().for_each(|list| {
+        for list in all.values_mut() {
             list.sort_by_key(|e| (e.at_us, e.station, e.code, e.amount, e.accept));
-        });
+        }
         all
     };
     assert_eq!(sorted(&events), sorted(&oracle.events));

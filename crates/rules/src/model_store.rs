@@ -91,7 +91,7 @@ pub fn inline_like(pack: &PackDef, other: &PackDef) -> PackDef {
 pub fn assemble<'r>(rows: impl Iterator<Item = RowRef<'r>>, hash: &str) -> Vec<u8> {
     let mut rows = Vec::from_iter(rows.map(TollgateModelChunksRef::from).filter(|row| row.sha256() == hash));
     rows.sort_by_key(|row| row.chunk());
-    Vec::from_iter(rows.iter().map(|row| row.content())).concat()
+    rows.iter().map(|row| row.content()).collect::<Vec<_>>().concat()
 }
 
 /// An interned model file.
@@ -113,7 +113,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl ModelFile {
     fn intern(file: &str, hash: &str) -> Arc<ModelFile> {
-        let (key, mut interned) = ((hash.to_string(), extension(file).to_string()), lock(&INTERNED));
+        let key = (hash.to_string(), extension(file).to_string());
+        let mut interned = lock(&INTERNED);
         if let Some(known) = interned.get(&key).and_then(Weak::upgrade) {
             return known;
         }

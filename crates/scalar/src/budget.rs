@@ -247,7 +247,8 @@ impl<'a> Budget<'a> {
     ) -> Result<()> {
         interruptible(|| {
             items.sort_by(|left, right| {
-                let (left, right) = (key(left), key(right));
+                let left = key(left);
+                let right = key(right);
                 self.spend(steps_of(left)).unwrap_or_else(|error| interrupt(error));
                 compare(left, right)
             })

@@ -75,19 +75,25 @@ fn parse_array(text: &str) -> Result<Datum> {
     let inside = inside.ok_or_else(|| {
         SqlError::value(format!("malformed array literal '{text:.40}'; expected a value such as '{{1,2}}'"))
     })?;
-    let (mut elements, mut element) = (Vec::new(), String::new());
-    let (mut is_quoted, mut was_quoted) = (false, false);
+    let mut elements = Vec::new();
+    let mut element = String::new();
+    let mut is_quoted = false;
+    let mut was_quoted = false;
     let mut characters = inside.chars().chain((!inside.trim().is_empty()).then_some(','));
     while let Some(character) = characters.next() {
         match character {
             '\\' => element.extend(characters.next()),
-            '"' => (is_quoted, was_quoted) = (!is_quoted, true),
+            '"' => {
+                is_quoted = !is_quoted;
+                was_quoted = true;
+            }
             ',' if !is_quoted => {
                 let text = if was_quoted { &element } else { element.trim() };
                 let is_null = !was_quoted && text.eq_ignore_ascii_case("NULL");
                 elements.push(if is_null { Datum::Null } else { Datum::text(text) });
                 check_array(size_of_val(&elements[..]))?;
-                (element, was_quoted) = (String::new(), false);
+                element = String::new();
+                was_quoted = false;
             }
             _ if character.is_whitespace() && !is_quoted && (element.is_empty() || was_quoted) => {}
             _ => element.push(character),

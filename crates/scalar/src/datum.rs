@@ -377,7 +377,8 @@ fn element_text(element: &Datum) -> String {
 impl fmt::Display for Interval {
     /// Formats the interval in PostgreSQL's style, such as `1 year 2 mons 3 days 04:05:06.5`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (years, months) = (i64::from(self.months / 12), i64::from(self.months % 12));
+        let years = i64::from(self.months / 12);
+        let months = i64::from(self.months % 12);
         let days = i64::from(self.days) + self.micros / MICROS_PER_DAY;
         let counts = [(years, "year"), (months, "mon"), (days, "day")];
         let counts = counts.into_iter().filter(|(count, _)| *count != 0);
@@ -386,10 +387,12 @@ impl fmt::Display for Interval {
             .collect();
         let rest = self.micros % MICROS_PER_DAY;
         if rest != 0 || parts.is_empty() {
-            let (sign, seconds) = (if rest < 0 { "-" } else { "" }, rest.abs() / MICROS_PER_SECOND);
+            let sign = if rest < 0 { "-" } else { "" };
+            let seconds = rest.abs() / MICROS_PER_SECOND;
             let fraction = format!(".{:06}", rest.abs() % MICROS_PER_SECOND);
             let fraction = fraction.trim_end_matches('0').trim_end_matches('.');
-            let (hours, minutes) = (seconds / 3600, seconds / 60 % 60);
+            let hours = seconds / 3600;
+            let minutes = seconds / 60 % 60;
             parts.push(format!("{sign}{hours:02}:{minutes:02}:{:02}{fraction}", seconds % 60));
         }
         f.write_str(&parts.join(" "))

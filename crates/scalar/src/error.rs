@@ -127,7 +127,8 @@ impl SqlError {
     /// Sets the position unless one is already set. Ignores spans at line 0, which the parser uses for
     /// unknown positions.
     pub fn at(mut self, span: Span) -> SqlError {
-        let (line, column) = (span.start.line as u32, span.start.column as u32);
+        let line = span.start.line as u32;
+        let column = span.start.column as u32;
         self.position = self.position.or((line > 0).then_some(Position { line, column }));
         self
     }

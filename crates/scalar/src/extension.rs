@@ -77,10 +77,12 @@ impl TableFunction {
     /// Combines two functions into one that returns their rows side by side, padding the shorter result with
     /// NULLs. The parameter lists are concatenated.
     pub fn zip(self, other: TableFunction) -> TableFunction {
-        let (count, widths) = (self.parameters.len(), [self.columns.len(), other.columns.len()]);
-        let (left, right) = (self.clone(), other.clone());
-        let (parameters, columns) =
-            ([self.parameters, other.parameters].concat(), [self.columns, other.columns].concat());
+        let count = self.parameters.len();
+        let widths = [self.columns.len(), other.columns.len()];
+        let left = self.clone();
+        let right = other.clone();
+        let parameters = [self.parameters, other.parameters].concat();
+        let columns = [self.columns, other.columns].concat();
         let code: Arc<TableCode> = Arc::new(move |arguments, budget| {
             let mut both = [
                 left.rows(&arguments[..count], budget)?.fuse(),

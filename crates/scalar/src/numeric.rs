@@ -31,7 +31,8 @@ pub const DIGITS_MAX: i64 = 1_000;
 const SIGNIFICANT_DIGITS: i64 = 16;
 
 const POWERS_OF_TEN: [i128; 39] = {
-    let (mut powers, mut exponent) = ([1; 39], 1);
+    let mut powers = [1; 39];
+    let mut exponent = 1;
     while exponent < powers.len() {
         powers[exponent] = powers[exponent - 1] * 10;
         exponent += 1;
@@ -206,7 +207,8 @@ impl Numeric {
         fn strip<T: Signed + Clone + From<i32>>(mut unscaled: T, mut scale: u16) -> (T, u16) {
             for (zeros, unit) in [(8, 100_000_000), (2, 100), (1, 10)] {
                 while scale >= zeros && (unscaled.clone() % T::from(unit)).is_zero() {
-                    (unscaled, scale) = (unscaled / T::from(unit), scale - zeros);
+                    unscaled = unscaled / T::from(unit);
+                    scale = scale - zeros;
                 }
             }
             (unscaled, scale)
@@ -234,7 +236,8 @@ impl Numeric {
 
     /// Casts to `NUMERIC(precision, scale)`.
     pub fn fit(&self, precision: i64, scale: i64) -> Result<Numeric> {
-        let (rounded, digits) = (self.round(scale, Rounding::Nearest)?, precision.saturating_sub(scale));
+        let rounded = self.round(scale, Rounding::Nearest)?;
+        let digits = precision.saturating_sub(scale);
         if rounded.signum() != 0 && rounded.leading_digits().0 >= digits {
             return Err(SqlError::coded(
                 "22003",
@@ -446,7 +449,8 @@ impl fmt::Display for Numeric {
             Some(small) => small.unsigned_abs().to_string(),
             None => self.large().magnitude().to_string(),
         };
-        let (sign, scale) = (if self.signum() < 0 { "-" } else { "" }, usize::from(self.scale()));
+        let sign = if self.signum() < 0 { "-" } else { "" };
+        let scale = usize::from(self.scale());
         let (whole, fraction) = digits.split_at(digits.len().saturating_sub(scale));
         write!(f, "{sign}{whole:0>1}{}{fraction:0>scale$}", if scale > 0 { "." } else { "" })
     }

@@ -135,7 +135,8 @@ impl SqlType {
 
     /// Returns the type to which both types can be converted implicitly.
     pub fn common(self, other: SqlType) -> Option<SqlType> {
-        let (low, high) = (self.min(other), self.max(other));
+        let low = self.min(other);
+        let high = self.max(other);
         match (low, high) {
             (SqlType::Array(low), SqlType::Array(high)) => Some(low.common(*high)?.array()),
             (SqlType::Vector, SqlType::Array(_)) => SqlType::BigInt.array().common(high),

@@ -82,7 +82,8 @@ impl Core {
         let memory_pool = MemoryPool::new(memory_max);
         let watchdog =
             Arc::new(Watchdog::new(&config.procedures, router.shared_registry(), memory_pool.clone())?);
-        let (config, board) = (Arc::new(config), Arc::new(StatusBoard::default()));
+        let config = Arc::new(config);
+        let board = Arc::new(StatusBoard::default());
         let data_config = Arc::new(ReplicatedConfig::new(&config));
         let schema_changes = Arc::new(SchemaChanges::new(
             router.clone(),

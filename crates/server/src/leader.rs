@@ -147,7 +147,9 @@ impl LeaderTasks {
                 core.schema_changes.apply_startup_schemas(None).await.context(INCOMPATIBLE_SCHEMAS)?;
             self.security.record_file_changes(&before);
         }
-        core.router.registry().pack_warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in core.router.registry().pack_warnings().iter() {
+            tracing::warn!("{warning}");
+        }
         self.schemas.invalidate();
         self.activate_config(leader_epoch).await?;
         self.tolerate(
@@ -229,7 +231,8 @@ impl LeaderTasks {
     }
 
     fn start_exports(&self) -> Result<()> {
-        let (exports, registry) = (self.core.data_config.exports(), self.core.router.registry());
+        let exports = self.core.data_config.exports();
+        let registry = self.core.router.registry();
         tollgate_export::check(&exports, registry.catalog())?;
         self.export_source.stats.register(&exports, registry.catalog(), self.core.config.partitions);
         *self.exports.lock() = Some(Exports::start(&exports, &self.export_source)?);
@@ -258,6 +261,8 @@ impl LeaderTasks {
     /// Stops the exports and stores their offsets.
     pub(super) fn stop_exports(&self, deadline: Instant) {
         let exports = self.exports.lock().take();
-        exports.into_iter().for_each(|exports| exports.stop(deadline));
+        for exports in exports {
+            exports.stop(deadline);
+        }
     }
 }

@@ -115,8 +115,12 @@ impl Node {
     /// Fails if the configuration is invalid, a port or the data directory is unavailable, or recovery fails.
     pub fn start(config: Config, registry: Arc<Registry>) -> Result<Node> {
         let started = clock::now();
-        config.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        registry.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+        for warning in config.warnings.iter() {
+            tracing::warn!("{warning}");
+        }
+        for warning in registry.warnings().iter() {
+            tracing::warn!("{warning}");
+        }
         config.check_cluster()?;
         check_features(&config)?;
         let token_key = settings::token_key(&config)?;
@@ -142,7 +146,8 @@ impl Node {
             .then(|| listeners::bind(config.cluster.listen, "cluster.listen"))
             .transpose()?;
         let progress = Arc::new(RecoveryProgress::default());
-        let (reported_progress, tls) = (progress.clone(), ServerTls::new(&config.tls)?);
+        let reported_progress = progress.clone();
+        let tls = ServerTls::new(&config.tls)?;
         let listeners = listeners
             .serve_during_recovery(async move |http| report_recovery(http, tls, reported_progress).await)?;
         if !directory.is_new() {
@@ -181,8 +186,10 @@ impl Node {
         logging::flush();
         let net =
             NetworkThreads::start(listeners, core.clone(), services.clone(), leader_tasks.clone(), relays)?;
-        let (volt_address, http_address, kafka_address, postgres_address) =
-            (addresses.volt, addresses.http, addresses.kafka, addresses.postgres);
+        let volt_address = addresses.volt;
+        let http_address = addresses.http;
+        let kafka_address = addresses.kafka;
+        let postgres_address = addresses.postgres;
         let recovery_ms = started.elapsed().as_millis() as u64;
         core.board.recovery.lock().ms = recovery_ms;
         tracing::info!(%volt_address, %http_address, %kafka_address, %postgres_address, recovery_ms, "serving");
@@ -241,20 +248,28 @@ impl Node {
         // Use a new deadline so that an unresponsive export cannot use up the time for the final sync.
         let deadline = clock::now() + SHUTDOWN_TIMEOUT;
         core.router.stop();
-        core.cluster.iter().for_each(|cluster| cluster.stop());
+        for cluster in core.cluster.iter() {
+            cluster.stop();
+        }
         net.stop(deadline);
         threads.snapshots.stop(deadline);
         core.executors.stop();
-        threads.executors.into_iter().for_each(|thread| join(thread, deadline));
+        for thread in threads.executors {
+            join(thread, deadline);
+        }
         threads
             .backup
             .into_iter()
             .for_each(|backup| backup.stop(deadline.min(clock::now() + FINAL_BACKUP_TIMEOUT)));
         threads.watchdog.stop(deadline);
-        threads.peers.into_iter().for_each(|peers| peers.stop(deadline));
+        for peers in threads.peers {
+            peers.stop(deadline);
+        }
         core.replication.send_to_log(log_thread::Request::Stop);
         join(threads.log, deadline);
-        services.tracer.iter().for_each(|tracer| tracer.stop());
+        for tracer in services.tracer.iter() {
+            tracer.stop();
+        }
         tracing::info!("stopped");
     }
 }
@@ -325,7 +340,8 @@ fn recover(config: &Config, directory: &DataDirectory, progress: &RecoveryProgre
     let state = recovery.run(&log, through_index)?;
     let member = directory.member.as_ref().map_or(FOUNDER, |identity| identity.member);
     let recent_bytes_max = if config.cluster.is_enabled() { recent_log_bytes } else { 0 };
-    let (name, election_timeout_ms) = (config.cluster.name.clone(), config.cluster.election_timeout_ms);
+    let name = config.cluster.name.clone();
+    let election_timeout_ms = config.cluster.election_timeout_ms;
     let mut consensus = Consensus::new(
         MemberConfig { member, name, recent_bytes_max, election_timeout_ms, seed: clock::entropy() },
         log,
@@ -386,8 +402,10 @@ impl Threads {
         let NodeData { state, member, consensus, writer, clock } = data;
         let NodeState { partitions, snapshots: files, report } = state;
         let executors = Executors::new(config.executor_count(), config.partitions);
-        let ((to_log, log_requests), (to_snapshots, snapshot_requests)) = (unbounded(), unbounded());
-        let (send_queues, (to_fetch, offers)) = (Arc::new(SendQueues::default()), mpsc::unbounded_channel());
+        let (to_log, log_requests) = unbounded();
+        let (to_snapshots, snapshot_requests) = unbounded();
+        let send_queues = Arc::new(SendQueues::default());
+        let (to_fetch, offers) = mpsc::unbounded_channel();
         let replication =
             Replication::new(member, consensus, to_log, executors.clone(), send_queues.clone(), to_fetch);
         // Only internal calls run until the schemas have been applied.
@@ -408,7 +426,8 @@ impl Threads {
         let trigger = SnapshotTrigger(to_snapshots.clone());
         let mut core =
             Core::new(config, identity, procedures, executors.clone(), replication.clone(), trigger, clock)?;
-        let (config, board) = (core.config.clone(), core.board.clone());
+        let config = core.config.clone();
+        let board = core.board.clone();
         if let Some((socket, _)) = &peers {
             let profile = Profile::new(member, &config, registry, addresses, socket.local_addr()?);
             let data_config = core.data_config.clone();
@@ -479,7 +498,9 @@ fn start_log(
     writer: LogWriter,
     requests: Receiver<log_thread::Request>,
 ) -> Result<JoinHandle<()>> {
-    let (replication, board, config) = (core.replication.clone(), core.board.clone(), core.config.clone());
+    let replication = core.replication.clone();
+    let board = core.board.clone();
+    let config = core.config.clone();
     board.log.lock().stats = writer.stats();
     spawn("log", move || {
         if config.net_core {
@@ -564,7 +585,9 @@ async fn run_maintenance(core: Arc<Core>, process: Arc<ProcessMonitor>, leader_t
         process.sample_growth(&core.router.registry());
         core.clock.check(&core.replication, core.board.last_timestamp_us());
         leader::sync_pause_state(&core);
-        core.cluster.iter().for_each(|cluster| cluster.check_clock_skew());
+        for cluster in core.cluster.iter() {
+            cluster.check_clock_skew();
+        }
         leader_tasks.apply_file_changes().await;
     }
 }

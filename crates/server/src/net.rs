@@ -61,14 +61,15 @@ impl NetworkThreads {
         let Listeners { runtime: first, volt, http, kafka, postgres } = listeners;
         let ports =
             [listen(&first, volt, "listen.volt")?, http, listen(&first, kafka, "listen.kafka")?, postgres];
-        let (net_core, mut runtimes, mut threads) =
-            (core.config.net_core, vec![first.handle().clone()], Vec::new());
+        let net_core = core.config.net_core;
+        let mut runtimes = vec![first.handle().clone()];
+        let mut threads = Vec::new();
         // The other threads keep serving until the first one has waited for the in-flight calls.
         let serving = watch::Sender::new(());
         for number in 1..core.config.network_thread_count() {
             let runtime = Builder::new_current_thread().enable_all().build();
-            let (runtime, mut serving) =
-                (runtime.context("cannot start a network thread")?, serving.subscribe());
+            let runtime = runtime.context("cannot start a network thread")?;
+            let mut serving = serving.subscribe();
             runtimes.push(runtime.handle().clone());
             let work = async move { _ = serving.changed().await };
             threads.push(start_thread(
@@ -82,7 +83,8 @@ impl NetworkThreads {
             runtime.spawn(core.executors.clone().help());
         }
         services.ports.serve_on(&runtimes);
-        let (runtime, balancer) = (first.handle().clone(), Balancer::new(&runtimes, 0));
+        let runtime = first.handle().clone();
+        let balancer = Balancer::new(&runtimes, 0);
         let Core { executors, watchdog, replication, .. } = &*core;
         let monitor =
             ProgressMonitor::start(runtimes, executors.clone(), watchdog.clone(), replication.clone())?;
@@ -105,12 +107,15 @@ impl NetworkThreads {
     pub(super) fn stop(self, deadline: Instant) {
         drop(self.monitor);
         drop(self.stop);
-        self.threads.into_iter().for_each(|thread| join(thread, deadline));
+        for thread in self.threads {
+            join(thread, deadline);
+        }
     }
 }
 
 fn listen(runtime: &Runtime, socket: TcpSocket, key: &str) -> Result<TcpListener> {
-    let (_context, address) = (runtime.enter(), socket.local_addr()?);
+    let _context = runtime.enter();
+    let address = socket.local_addr()?;
     socket.listen(listeners::BACKLOG).with_context(|| listeners::address_in_use(address, key))
 }
 

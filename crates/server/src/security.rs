@@ -52,10 +52,15 @@ pub(super) async fn renew_certificates(
 ) {
     while config.tls.is_enabled() || config.cluster.tls.is_enabled() {
         tokio::time::sleep(RELOAD_INTERVAL).await;
-        let (tls, cluster) = (tls.clone(), cluster.clone());
+        let tls = tls.clone();
+        let cluster = cluster.clone();
         let renew = move || {
-            tls.iter().for_each(|tls| tls.reload());
-            cluster.iter().for_each(|cluster| cluster.reload_certificates());
+            for tls in tls.iter() {
+                tls.reload();
+            }
+            for cluster in cluster.iter() {
+                cluster.reload_certificates();
+            }
         };
         // This fails only during shutdown.
         let _ = tokio::task::spawn_blocking(renew).await;
@@ -71,7 +76,9 @@ pub(super) async fn accept_relays(
     balancer: Balancer,
 ) {
     while let Some(arrival) = arrivals.recv().await {
-        let (core, services, system_state) = (core.clone(), services.clone(), system_state.clone());
+        let core = core.clone();
+        let services = services.clone();
+        let system_state = system_state.clone();
         balancer.assign().spawn(|thread| async move {
             if let Err(error) = accept_relay(&core, &services, &system_state, arrival, thread).await {
                 tracing::debug!("forwarded connection closed: {error:#}");

@@ -70,7 +70,8 @@ pub(super) async fn run(scheduler: Arc<Scheduler>) {
 
 /// Maintains one runner per enabled task. Dropping the future aborts all runners.
 async fn follow_catalog(scheduler: &Arc<Scheduler>) {
-    let (mut runners, mut running) = (JoinSet::new(), BTreeMap::<String, (TaskDef, AbortHandle)>::new());
+    let mut runners = JoinSet::new();
+    let mut running = BTreeMap::<String, (TaskDef, AbortHandle)>::new();
     let latency = Arc::new(Latency::new(0));
     loop {
         let next_change = scheduler.schema_changes.next_change();
@@ -138,7 +139,8 @@ impl Runner {
     }
 
     async fn run(self) {
-        let (router, TaskDef { name, schedule, on_error, .. }) = (&self.scheduler.router, &self.task);
+        let router = &self.scheduler.router;
+        let TaskDef { name, schedule, on_error, .. } = &self.task;
         let mut since_us = clock::wall_us();
         if self.is_persistent() {
             let begin = || system::call(router, Some(0), TaskTimeBegin { task: name.clone() });
@@ -156,10 +158,8 @@ impl Runner {
                     tracing::error!(
                         "task {name} failed and is disabled until ALTER TASK {name} ENABLE: {reason}"
                     );
-                    let (ddl, four_eyes) = (
-                        format!("ALTER TASK {name} DISABLE"),
-                        self.scheduler.change_control.requires_four_eyes(),
-                    );
+                    let ddl = format!("ALTER TASK {name} DISABLE");
+                    let four_eyes = self.scheduler.change_control.requires_four_eyes();
                     if let Err(error) =
                         self.scheduler.schema_changes.apply_ddl((&ddl).into(), four_eyes, |_, _| Ok(())).await
                     {
@@ -193,7 +193,8 @@ impl Runner {
 
     /// Runs the task once. A failure in one partition does not prevent the calls in the others.
     async fn run_once(&self, due_us: i64) -> Result<(), RunError> {
-        let (registry, task) = (self.scheduler.router.registry(), &self.task);
+        let registry = self.scheduler.router.registry();
+        let task = &self.task;
         let Some(id) = registry.find(&task.procedure) else {
             let reason = registry.unavailable_reason(&task.procedure);
             return Err(RunError::NoProcedure(

@@ -53,7 +53,9 @@ pub fn broken_by_change(before: &Catalog, after: &Catalog) -> Option<SqlError> {
     let mut changed = after.tables.iter().enumerate().filter(|(id, new)| before.tables.get(*id) != Some(new));
     changed.find_map(|(_, table)| {
         if let Some(column) = table.columns.iter().find(|it| !is_valid(&it.default, it.declared_type())) {
-            let (table, name, wanted) = (&table.name, &column.name, column.declared_type());
+            let table = &table.name;
+            let name = &column.name;
+            let wanted = column.declared_type();
             return Some(SqlError::value(format!("the DEFAULT of {table}.{name} requires a valid {wanted}")));
         }
         table.checks.iter().find_map(|check| {
@@ -117,7 +119,9 @@ fn truth(plan: &CheckPlan, row: RowRef<'_>, steps_left: &mut usize) -> Result<Op
         watch,
     };
     let context = &mut Context::new(plan.frame, Partitions::Snapshots(&[]), &mut environment);
-    plan.loads.iter().for_each(|load| context.slots[load.slot] = load.read(row));
+    for load in plan.loads.iter() {
+        context.slots[load.slot] = load.read(row);
+    }
     stacker::maybe_grow(STACK_BYTES, 8 * STACK_BYTES, || plan.condition.truth(context))
 }
 

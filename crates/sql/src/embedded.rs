@@ -111,7 +111,8 @@ fn partition_keys(
     variables: &[Variable],
     catalog: &Catalog,
 ) -> Vec<Option<Expression>> {
-    let (mut scans, mut keys) = (Vec::<&Scan>::new(), Vec::new());
+    let mut scans = Vec::<&Scan>::new();
+    let mut keys = Vec::new();
     match statement {
         Statement::Query(query) => visit_scans(&query.node, &mut |scan| scans.push(scan)),
         Statement::Write(write) => {
@@ -175,7 +176,8 @@ pub struct Variables<'a> {
 impl<'a> Variables<'a> {
     /// Creates `count` variables that are NULL.
     pub fn new(count: usize, environment: &'a mut Environment<'_>) -> Variables<'a> {
-        let (now_us, random) = (environment.now_us, environment.random);
+        let now_us = environment.now_us;
+        let random = environment.random;
         let context =
             Context::new(Frame { slots: count, caches: 0 }, Partitions::Snapshots(&[]), environment);
         Variables { context, now_us, random, changed: ChangeSize::default(), arguments: Vec::new() }
@@ -241,19 +243,23 @@ impl<'a> Variables<'a> {
         cells: &mut Vec<Datum>,
     ) -> Result<u64> {
         let Variables { context: Context { slots, budget, .. }, now_us, random, changed, arguments } = self;
-        let (memory_bytes, mut held) = (budget.bytes_max(), 0);
+        let memory_bytes = budget.bytes_max();
+        let mut held = 0;
         let watch = &mut |usage: Usage| {
             budget.release(std::mem::replace(&mut held, usage.bytes));
             budget.hold(usage.bytes).and_then(|()| budget.report())
         };
-        let (now_us, parameters) = (*now_us, &[]);
+        let now_us = *now_us;
+        let parameters = &[];
         let mut environment =
             Environment { parameters, now_us, ring, memory_bytes, watch, random: *random, clock: None };
         let values = prepared.variables.iter().map(|variable| slots[variable.slot].clone());
         let count = match &prepared.statement {
             Statement::Query(query) => {
                 let context = &mut Context::new(query.frame, Partitions::Stores(stores), &mut environment);
-                context.slots.iter_mut().zip(values).for_each(|(slot, value)| *slot = value);
+                for (slot, value) in context.slots.iter_mut().zip(values) {
+                    *slot = value;
+                }
                 let mut count = 0;
                 let outcome = query.node.run(context, &mut |context| {
                     let start = cells.len();
@@ -272,12 +278,16 @@ impl<'a> Variables<'a> {
                 environment.parameters = arguments;
                 let mut rows = Vec::new();
                 let count = write.run_returning(stores, &mut environment, changed, &mut rows);
-                rows.into_iter().for_each(|row| cells.extend(row));
+                for row in rows {
+                    cells.extend(row);
+                }
                 count
             }
         };
         // A loop would otherwise retain a copy of every row that it reads from disk.
-        stores.iter_mut().for_each(|store| store.release_pins());
+        for store in stores.iter_mut() {
+            store.release_pins();
+        }
         *random = environment.random;
         budget.release(held);
         count

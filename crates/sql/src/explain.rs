@@ -28,8 +28,12 @@ pub(crate) fn visit_lines(node: &Node, mut depth: usize, visit: &mut dyn FnMut(L
         visit(Line::Node(node), depth);
         depth += 1;
     }
-    node.inputs().into_iter().for_each(|input| visit_lines(input, depth, visit));
-    node.expressions().into_iter().for_each(|expr| visit_subqueries(expr, depth, visit));
+    for input in node.inputs() {
+        visit_lines(input, depth, visit);
+    }
+    for expr in node.expressions() {
+        visit_subqueries(expr, depth, visit);
+    }
 }
 
 fn visit_subqueries(expr: &Expr, depth: usize, visit: &mut dyn FnMut(Line<'_>, usize)) {
@@ -53,7 +57,9 @@ pub(crate) fn write(write: &Write, catalog: &Catalog) -> Vec<String> {
         Action::Bulk(_) => {}
         Action::Change(change) => {
             lines.push(format!("  {}", scan(&change.scan, catalog)));
-            change.joined.iter().for_each(|joined| add(&joined.node, catalog, 1, &mut lines));
+            for joined in change.joined.iter() {
+                add(&joined.node, catalog, 1, &mut lines);
+            }
             add_subqueries(change.expressions(), catalog, 2, &mut lines);
         }
     }

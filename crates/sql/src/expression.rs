@@ -151,7 +151,9 @@ impl Expr {
     /// Visits this expression and its subexpressions in pre-order, without entering subqueries.
     pub(crate) fn visit<'e>(&'e self, visit: &mut dyn FnMut(&'e Expr)) {
         visit(self);
-        self.operands().iter().for_each(|operand| operand.visit(visit));
+        for operand in self.operands().iter() {
+            operand.visit(visit);
+        }
     }
 
     /// Returns the subquery at the root of this expression, if any.

@@ -433,7 +433,9 @@ impl Scan {
     /// Selects the columns to load: those that the conditions read and those in `needed`.
     pub(crate) fn choose_columns(&mut self, needed: &Slots) {
         let mut tested = Slots::new();
-        self.conditions.iter().for_each(|condition| condition.add_slots(&mut tested));
+        for condition in self.conditions.iter() {
+            condition.add_slots(&mut tested);
+        }
         let read =
             self.columns.iter().filter(|load| tested.contains(&load.slot) || needed.contains(&load.slot));
         (self.early, self.late) = read.partition(|load| tested.contains(&load.slot));
@@ -534,7 +536,9 @@ impl Node {
     /// Visits this node and its descendants in pre-order, without entering subqueries.
     pub(crate) fn visit<'n>(&'n self, visit: &mut dyn FnMut(&'n Node)) {
         visit(self);
-        self.inputs().into_iter().for_each(|input| input.visit(visit));
+        for input in self.inputs() {
+            input.visit(visit);
+        }
     }
 
     /// Returns whether two runs with the same outer row may produce different rows.
@@ -594,8 +598,12 @@ impl Node {
             | Node::Recursion { slots, .. } => needed.extend(slots.iter()),
             _ => {}
         }
-        self.expressions().into_iter().for_each(|expr| expr.add_slots(needed));
-        self.inputs_mut().into_iter().rev().for_each(|input| input.prune(needed));
+        for expr in self.expressions() {
+            expr.add_slots(needed);
+        }
+        for input in self.inputs_mut().into_iter().rev() {
+            input.prune(needed);
+        }
     }
 }
 
@@ -612,6 +620,8 @@ pub(crate) fn visit_scans<'n>(node: &'n Node, visit: &mut dyn FnMut(&'n Scan)) {
         if let Node::Scan(scan) = node {
             visit(scan);
         }
-        node.expressions().into_iter().for_each(|expr| visit_scans_in(expr, visit));
+        for expr in node.expressions() {
+            visit_scans_in(expr, visit);
+        }
     });
 }

@@ -215,7 +215,9 @@ impl Query {
         environment: &mut Environment<'_>,
         rows_max: usize,
     ) -> Result<ResultSet> {
-        let (mut rows, mut bytes, bytes_max) = (Vec::new(), 0, environment.memory_bytes);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
+        let bytes_max = environment.memory_bytes;
         let context = &mut Context::new(self.frame, partitions, environment);
         self.run(partitions, context, |row, budget| {
             let row: Vec<Datum> = row.data().cloned().collect();

@@ -49,11 +49,14 @@ fn starts_with(tokens: &[TokenWithSpan], pattern: &str) -> bool {
 /// Rewrites grouping sets, EXCLUDE, `TABLE name` and other forms that have an equivalent.
 pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     use Token::{Comma, LParen, RParen};
-    let (mut output, mut at) = (Vec::<TokenWithSpan>::with_capacity(tokens.len()), 0);
+    let mut output = Vec::<TokenWithSpan>::with_capacity(tokens.len());
+    let mut at = 0;
     // Indexes in `output` of the open parentheses, and of the one that was closed last.
-    let (mut open, mut closed) = (Vec::new(), 0_usize);
+    let mut open = Vec::new();
+    let mut closed = 0_usize;
     while let Some(first) = tokens.get(at) {
-        let (word, span) = (Token::make_keyword, first.span);
+        let word = Token::make_keyword;
+        let span = first.span;
         let is = |pattern: &str| starts_with(&tokens[at..], pattern);
         let follows = |pattern| at > 0 && starts_with(&tokens[at - 1..], pattern);
         let keyword = if let Token::Word(word) = &first.token { word.keyword } else { Keyword::NoKeyword };
@@ -117,7 +120,8 @@ pub(crate) fn rewrite(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
 
 /// Records an EXCLUDE option in the window specification that begins at `start`.
 fn add_exclusion(tokens: &mut Vec<TokenWithSpan>, start: usize, index: usize) {
-    let (suffix, span) = (format!("\0{index}"), tokens[start].span);
+    let suffix = format!("\0{index}");
+    let span = tokens[start].span;
     match &mut tokens[start].token {
         Token::Word(name) if name.keyword == Keyword::NoKeyword => name.value.push_str(&suffix),
         _ => tokens.insert(start, TokenWithSpan { token: Token::make_keyword(&suffix), span }),
@@ -126,11 +130,12 @@ fn add_exclusion(tokens: &mut Vec<TokenWithSpan>, start: usize, index: usize) {
 
 /// Parses the options that follow EXPLAIN. Returns them with the tokens of the explained statement.
 pub(crate) fn explain_options(mut tokens: &[TokenWithSpan]) -> Result<(Option<Analysis>, &[TokenWithSpan])> {
-    let (mut analyzes, mut analysis) = (false, Analysis { has_timing: true, has_summary: true });
+    let mut analyzes = false;
+    let mut analysis = Analysis { has_timing: true, has_summary: true };
     if starts_with(tokens, "(") && !starts_with(tokens, "( (|SELECT|WITH|VALUES|TABLE") {
         let end = tokens.iter().position(|token| token.token == Token::RParen).unwrap_or(tokens.len());
         for option in tokens[1..end].split(|token| token.token == Token::Comma) {
-            let words = Vec::from_iter(option.iter().take(3).map(|it| it.token.to_string().to_uppercase()));
+            let words: Vec<_> = option.iter().take(3).map(|it| it.token.to_string().to_uppercase()).collect();
             let text = words.join(" ").replace('\'', "");
             let (name, value) = text.split_once(' ').unwrap_or((&text, "ON"));
             let flag = match value {

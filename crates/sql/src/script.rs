@@ -135,7 +135,9 @@ impl Script {
 
 /// Returns the first token of a statement, or the keyword that follows its WITH clause.
 pub fn main_keyword(statement: &str) -> Option<lexer::Token<'_>> {
-    let (mut tokens, mut depth, mut follows_group) = (Lexer::new(statement), 0_isize, false);
+    let mut tokens = Lexer::new(statement);
+    let mut depth = 0_isize;
+    let mut follows_group = false;
     let first = tokens.next()?;
     let is_main = |token: &lexer::Token<'_>| {
         depth += isize::from(token.is("(")) - isize::from(token.is(")"));
@@ -156,7 +158,8 @@ pub fn only_reads(text: &str) -> bool {
 /// Estimates the memory for the tokens and syntax trees of `text` before they are allocated.
 fn syntax_bytes(text: &str) -> usize {
     const QUERY_BYTES: usize = size_of::<ast::Query>() + size_of::<ast::SetExpr>() + size_of::<ast::Select>();
-    let (mut bytes, mut parentheses) = (4 * text.len(), 0);
+    let mut bytes = 4 * text.len();
+    let mut parentheses = 0;
     for token in Lexer::new(text) {
         bytes += 2 * size_of::<TokenWithSpan>()
             + match token.text {
@@ -215,7 +218,10 @@ pub(crate) fn check_name(name: &str, span: Span) -> Result<()> {
 
 /// Returns an upper bound on the depth of a statement's syntax tree, and enforces the limits on it.
 fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<usize> {
-    let (mut words, mut depth, mut deepest, mut constant_end) = (0, 0_usize, 0, 0);
+    let mut words = 0;
+    let mut depth = 0_usize;
+    let mut deepest = 0;
+    let mut constant_end = 0;
     for (at, TokenWithSpan { token, span }) in tokens.iter().enumerate() {
         // A constant at the start of a list item is a leaf of the tree, however long the list is.
         if conventions == Conventions::PostgreSql && matches!(token, Token::LParen | Token::Comma) {
@@ -242,7 +248,8 @@ fn count_levels(tokens: &[TokenWithSpan], conventions: Conventions) -> Result<us
 /// Rewrites each `?` as `$n` and returns the number of parameters.
 fn number_parameters(tokens: &mut [TokenWithSpan], conventions: Conventions) -> Result<usize> {
     let limit = if conventions == Conventions::VoltDb { PARAMETERS_MAX } else { POSTGRES_PARAMETERS_MAX };
-    let (mut marks, mut highest) = (0, 0);
+    let mut marks = 0;
+    let mut highest = 0;
     for TokenWithSpan { token, span } in tokens {
         let Token::Placeholder(name) = token else { continue };
         match name.strip_prefix('$').and_then(|number| number.parse::<usize>().ok()) {
@@ -279,7 +286,8 @@ fn syntax(
         if is_explanation { query_syntax::explain_options(&tokens[1..])? } else { (None, tokens) };
     let mut tokens = rewrite(conventions, &wrap_leading_subqueries(&query_syntax::rewrite(tokens)));
     let TokenWithSpan { token: first, span } = &mut tokens[0];
-    let (span, is_upsert) = (*span, is_any_keyword(first, &["UPSERT"]));
+    let span = *span;
+    let is_upsert = is_any_keyword(first, &["UPSERT"]);
     let verbs = ["SELECT", "WITH", "VALUES", "INSERT", "UPDATE", "DELETE", "TRUNCATE", "CALL"];
     if is_upsert {
         *first = Token::make_keyword("INSERT");
@@ -337,7 +345,8 @@ fn take_insert_alias(tokens: &mut Vec<TokenWithSpan>) -> Option<ast::Ident> {
 /// ((SELECT …), 2)` as a malformed subquery.
 fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
     let token = |at: usize| tokens.get(at).map_or(&Token::EOF, |token| &token.token);
-    let (mut open, mut enclosed) = (Vec::new(), vec![false; tokens.len()]);
+    let mut open = Vec::new();
+    let mut enclosed = vec![false; tokens.len()];
     for at in 0..tokens.len() {
         if *token(at) == Token::LParen {
             open.push(at);
@@ -352,7 +361,8 @@ fn wrap_leading_subqueries(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
                 &["UNION", "INTERSECT", "EXCEPT", "ORDER", "LIMIT", "OFFSET", "FETCH"],
             )
         {
-            (enclosed[first], enclosed[at]) = (true, true);
+            enclosed[first] = true;
+            enclosed[at] = true;
         }
     }
     let mut all = Vec::with_capacity(tokens.len());

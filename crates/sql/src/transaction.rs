@@ -144,7 +144,8 @@ impl Transaction {
         snapshots: Vec<ReadSnapshot>,
         environment: &mut Environment<'_>,
     ) -> Result<usize> {
-        let (mut rows_scanned, mut bytes) = (0, 0);
+        let mut rows_scanned = 0;
+        let mut bytes = 0;
         for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
             let Some((write, change)) = prescannable_change(statement) else { continue };
             self.position = position;
@@ -181,7 +182,9 @@ impl Transaction {
         stores: &mut [&mut Store],
         environment: &mut Environment<'_>,
     ) -> Result<Vec<Outcome>> {
-        let (mut outcomes, mut size, mut bytes) = (Vec::new(), ChangeSize::default(), 0);
+        let mut outcomes = Vec::new();
+        let mut size = ChangeSize::default();
+        let mut bytes = 0;
         for (position, (statement, matched)) in self.statements.iter_mut().enumerate() {
             self.position = position;
             let mut rows = Vec::new();
@@ -199,7 +202,9 @@ impl Transaction {
                     0
                 }
             };
-            stores.iter_mut().for_each(|store| store.release_pins());
+            for store in stores.iter_mut() {
+                store.release_pins();
+            }
             bytes += rows.iter().map(|row| bytes_of(row)).sum::<usize>();
             if bytes > RETURNED_BYTES_MAX {
                 let message = format!(
@@ -252,8 +257,8 @@ fn finish_search(
     }
     let mut search = Search::new(write, change, stores[0].catalog(), environment)?;
     search.update(matched, stores.iter().map(|store| store.reader(write.table)), snapshots)?;
-    let (limit, is_truncated) =
-        (search.limit.unwrap_or(usize::MAX), matched.iter().any(|matched| matched.is_truncated));
+    let limit = search.limit.unwrap_or(usize::MAX);
+    let is_truncated = matched.iter().any(|matched| matched.is_truncated);
     let mut rows: Vec<FoundRow> =
         matched.drain(..).flat_map(|matched| matched.rows).map(|(_, row)| row).collect();
     if is_truncated && rows.len() < limit {
@@ -313,7 +318,8 @@ impl<'s, 'c> Search<'s, 'c> {
                 now,
                 before.get(partition).map(|snapshot| snapshot.reader(self.write.table)),
             )?;
-            (size.rows, size.bytes) = (size.rows + matched.rows.len(), size.bytes + matched.bytes);
+            size.rows = size.rows + matched.rows.len();
+            size.bytes = size.bytes + matched.bytes;
         }
         if self.limit.is_none() { self.write.check(size, self.table) } else { Ok(()) }
     }

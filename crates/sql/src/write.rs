@@ -172,7 +172,9 @@ impl Write {
             Action::Insert(insert) => visit_scans(&insert.source, visit),
             Action::Change(change) => {
                 visit(&change.scan);
-                change.joined.iter().for_each(|joined| visit_scans(&joined.node, visit));
+                for joined in change.joined.iter() {
+                    visit_scans(&joined.node, visit);
+                }
                 change.expressions().for_each(|expr| visit_scans_in(expr, visit));
             }
             Action::Bulk(_) => {}
@@ -260,7 +262,9 @@ impl Write {
         size: &mut ChangeSize,
         returned: &mut Vec<Vec<Datum>>,
     ) -> Result<Option<u64>> {
-        let (mut fixed, mut found, mut all_fit) = (SmallVec::<[u8; 128]>::new(), None, true);
+        let mut fixed = SmallVec::<[u8; 128]>::new();
+        let mut found = None;
+        let mut all_fit = true;
         let stores = [store];
         change.scan.visit(
             &mut Context::new(self.frame, Partitions::Stores(&stores), environment),
@@ -282,7 +286,8 @@ impl Write {
             return Ok(all_fit.then_some(0));
         };
         // Count both the old and the new row, as `FoundRow::bytes` does.
-        (size.rows, size.bytes) = (size.rows + 1, size.bytes + 2 * (fixed.len() + tail_bytes));
+        size.rows = size.rows + 1;
+        size.bytes = size.bytes + 2 * (fixed.len() + tail_bytes);
         self.check(*size, store.catalog().table(self.table))?;
         store
             .update_fixed(self.table, id, &fixed)
@@ -300,7 +305,8 @@ impl Write {
         let table = stores[0].catalog().table(self.table);
         let context = &mut Context::new(self.frame, Partitions::Stores(stores), environment);
         let limit = sort::count(&change.limit, context)?.unwrap_or(usize::MAX);
-        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let mut rows = Vec::new();
+        let mut bytes = 0;
         change.visit(context, |context, stored| {
             if change.order.is_empty() && rows.len() >= limit {
                 return Ok(Flow::Stop);
@@ -328,7 +334,8 @@ impl Write {
     ) -> Result<u64> {
         let Action::Change(change) = &self.action else { unreachable!("`apply` is never called for INSERT") };
         let is_replicated = matches!(change.scan.placement, Placement::Replicated);
-        let (count, table) = (rows.len(), stores[0].catalog().table(self.table));
+        let count = rows.len();
+        let table = stores[0].catalog().table(self.table);
         size.rows += count;
         size.bytes +=
             rows.iter().map(FoundRow::bytes).sum::<usize>() * if is_replicated { stores.len() } else { 1 };
@@ -344,14 +351,17 @@ impl Write {
             && !change.assignments.iter().any(|(column, _)| is_key_column(column))
         {
             let store = &mut stores[*partition];
-            let updated = match old.tail == new.tail {
-                true => store.update_fixed(self.table, *id, &new.fixed),
-                false => store.update(self.table, *id, new.as_ref()),
+            let updated = if old.tail == new.tail {
+                store.update_fixed(self.table, *id, &new.fixed)
+            } else {
+                store.update(self.table, *id, new.as_ref())
             };
             return updated.map(|()| 1).map_err(|error| storage_error(error.into(), store.catalog()));
         }
         let mut changes: Vec<Vec<RowChange>> = stores.iter().map(|_| Vec::new()).collect();
-        rows.into_iter().for_each(|row| changes[row.partition].push(row.change));
+        for row in rows {
+            changes[row.partition].push(row.change);
+        }
         for (partition, store) in stores.iter_mut().enumerate() {
             let changes = &changes[if is_replicated { 0 } else { partition }];
             if !changes.is_empty() {
@@ -422,7 +432,8 @@ impl Change {
         const STORED: &str = "a table scan yields stored rows";
         let Some(Joined { node, is_outer: true }) = &self.joined else {
             return self.scan.visit(context, |context, stored| {
-                let (stored, mut flow) = (stored.expect(STORED), Flow::Continue);
+                let stored = stored.expect(STORED);
+                let mut flow = Flow::Continue;
                 let Some(joined) = &self.joined else { return visit(context, stored) };
                 joined.node.run(context, &mut |context| {
                     flow = visit(context, stored)?;
@@ -432,7 +443,8 @@ impl Change {
             });
         };
         // A table without a primary key can have equal rows. They all match the same outer row first.
-        let (mut first_matches, mut outer_row) = (BTreeMap::new(), 0_u64);
+        let mut first_matches = BTreeMap::new();
+        let mut outer_row = 0_u64;
         node.run(context, &mut |context| {
             outer_row += 1;
             self.scan.visit(context, |context, stored| {
@@ -494,7 +506,9 @@ fn updated_row(
     table: &TableDef,
     context: &mut Context<'_>,
 ) -> Result<RowBuf> {
-    let (mut new, mut others, mut copied) = (old.to_buf(), Vec::new(), 0);
+    let mut new = old.to_buf();
+    let mut others = Vec::new();
+    let mut copied = 0;
     for (column, value) in assignments {
         let datum = value.value(context)?;
         if !put_number(&datum, &scan.columns[*column], &mut new.fixed) {
@@ -505,7 +519,9 @@ fn updated_row(
     }
     if !others.is_empty() {
         let mut values = decode_row(table, std::mem::take(&mut new).as_ref());
-        others.into_iter().for_each(|(column, value)| values[column] = value);
+        for (column, value) in others {
+            values[column] = value;
+        }
         let encoded = encode_row(table, &values, 0, &mut new.fixed, &mut new.tail);
         encoded.map_err(|error| row_error(&error))?;
     }

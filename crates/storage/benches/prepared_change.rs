@@ -119,7 +119,9 @@ impl Workload {
     /// Runs one batch and returns its duration in milliseconds.
     fn batch(&mut self, table: u16, count: usize) -> f64 {
         let began = now();
-        (0..count).for_each(|_| self.change(table));
+        for _ in 0..count {
+            self.change(table);
+        }
         self.release();
         milliseconds(began)
     }
@@ -127,7 +129,8 @@ impl Workload {
     /// Returns the longest batch duration without a schema change, as a measure of system noise.
     fn baseline_max_ms(&mut self, table: u16, per_batch: usize) -> f64 {
         let (_sender, messages) = channel::<Message>();
-        let (mut next, mut longest) = (now(), 0f64);
+        let mut next = now();
+        let mut longest = 0f64;
         for _ in 0..BASELINE_BATCHES {
             _ = messages.recv_timeout(next.saturating_duration_since(now()));
             longest = longest.max(self.batch(table, per_batch));
@@ -138,7 +141,9 @@ impl Workload {
 
     /// Copies the tracked rows, a few after each batch.
     fn copy_written(&mut self, table: u16, per_batch: usize, preparation: &mut Preparation) {
-        let (mut next, mut longest, began) = (now(), 0f64, now());
+        let mut next = now();
+        let mut longest = 0f64;
+        let began = now();
         for steps in 1..=STEPS_MAX {
             thread::park_timeout(next.saturating_duration_since(now()));
             self.batch(table, per_batch);
@@ -165,7 +170,8 @@ impl Workload {
         snapshots: &Sender<ReadSnapshot>,
         tracking_started: &Sender<(Box<Preparation>, bool)>,
     ) -> (Box<Preparation>, f64) {
-        let (mut next, mut longest) = (now(), 0f64);
+        let mut next = now();
+        let mut longest = 0f64;
         loop {
             match messages.recv_timeout(next.saturating_duration_since(now())) {
                 Ok(Message::TakeSnapshot) => {
@@ -217,9 +223,10 @@ fn prepare(
     rounds(&mut preparation, 2);
     messages.send(Message::StartTracking(preparation)).expect("the store thread is running");
     let (mut preparation, tracks_all) = tracking_started.recv().expect("the preparation");
-    match tracks_all {
-        true => _ = catch_up(&mut preparation),
-        false => rounds(&mut preparation, 1),
+    if tracks_all {
+        _ = catch_up(&mut preparation)
+    } else {
+        rounds(&mut preparation, 1)
     }
     messages.send(Message::Prepared(preparation)).expect("the store thread is running");
 }
@@ -266,7 +273,9 @@ fn main() {
         preparing.join().expect("the preparation thread succeeds");
         println!("    longest batch while preparing {longest:>12.2} ms");
         work.copy_written(table, per_batch, &mut preparation);
-        (0..per_batch * delay).for_each(|_| work.change(table));
+        for _ in 0..per_batch * delay {
+            work.change(table);
+        }
         let began = now();
         work.store.change_catalog_prepared(&after, 0, &mut preparation).expect("all rows convert");
         println!("    schema change transaction {:>16.2} ms", milliseconds(began));

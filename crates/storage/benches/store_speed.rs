@@ -64,7 +64,8 @@ impl Metro {
         let catalog =
             Arc::new(ddl::parse(include_str!("../../../schema/metro.sql")).expect("the schema is valid"));
         let id = |name: &str| catalog.find(name).expect("the table exists");
-        let (cards, taps) = (id("cards"), id("card_events"));
+        let cards = id("cards");
+        let taps = id("card_events");
         let offset = |table: TableId, column: &str| {
             let table = catalog.table(table);
             match table.layout.slots[table.column(column).expect("the column exists")] {
@@ -72,8 +73,9 @@ impl Metro {
                 Slot::Tail { .. } => panic!("expected a fixed-width column"),
             }
         };
-        let (balance, time, station) =
-            (offset(cards, "balance"), offset(taps, "date_time"), offset(taps, "station_id"));
+        let balance = offset(cards, "balance");
+        let time = offset(taps, "date_time");
+        let station = offset(taps, "station_id");
         let values = [0, 0, 0, 1, 250, 1].map(Value::Integer);
         let mut tap = RowBuf::default();
         record::encode_row(catalog.table(taps), &values, 0, &mut tap.fixed, &mut tap.tail).expect("a tap");
@@ -110,7 +112,8 @@ fn process_tap(metro: &mut Metro, card_id: i32, time_us: i64, station_id: i16) -
     let row = store.row(*cards, id).fixed;
     let width = row.len();
     fixed[..width].copy_from_slice(row);
-    let (mut entries, mut stations) = (0, 0u64);
+    let mut entries = 0;
+    let mut stations = 0u64;
     for row in store.history(*taps, i64::from(card_id)) {
         if row.integer(*time, 8) <= time_us - HOUR_US {
             break;

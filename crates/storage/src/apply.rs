@@ -82,9 +82,13 @@ impl Store {
                 prefetch.add_row(self, *table, fixed);
             }
         }
-        view_groups.iter().for_each(|view_group| self.prefetch_group_row(*view_group));
+        for view_group in view_groups.iter() {
+            self.prefetch_group_row(*view_group);
+        }
         prefetch.run();
-        view_groups.iter().for_each(|view_group| self.prefetch_group_strings(*view_group));
+        for view_group in view_groups.iter() {
+            self.prefetch_group_strings(*view_group);
+        }
         batch.drain(..).try_for_each(|(at, effect)| self.apply_one(at, effect))
     }
 

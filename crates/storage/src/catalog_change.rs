@@ -190,7 +190,8 @@ impl Store {
         }
         // Drop any tables from the previous change that were not collected with `take_replaced`.
         self.replaced.clear();
-        let (undo_at, before) = (self.undo.end(), self.catalog.clone());
+        let undo_at = self.undo.end();
+        let before = self.catalog.clone();
         let replaced = self.switch_catalog(next.catalog, prebuilt, now_us)?;
         self.fingerprint = next.fingerprint.into();
         if self.is_recording {
@@ -260,7 +261,8 @@ impl Store {
     ) -> Result<BTreeMap<TableId, StoredTable>, CatalogChangeError> {
         // Fast path: most deployments change only rules, and calls are blocked in the meantime.
         if prebuilt.is_empty() && catalog.tables == self.catalog.tables {
-            (self.catalog, self.fingerprint) = (catalog, Default::default());
+            self.catalog = catalog;
+            self.fingerprint = Default::default();
             return Ok(BTreeMap::new());
         }
         let shapes: Arc<[Shape]> = shapes(&catalog).into();
@@ -305,7 +307,8 @@ impl Store {
                 self.tables[usize::from(view.plan.source)].views.push(id);
             }
         }
-        (self.catalog, self.shapes) = (catalog, shapes);
+        self.catalog = catalog;
+        self.shapes = shapes;
         self.fingerprint = Default::default();
         self.publish_disk_tables();
         Ok(replaced)
@@ -320,7 +323,8 @@ impl Store {
         id: TableId,
         now_us: i64,
     ) -> Result<TableMigration, CatalogChangeError> {
-        let (new, shape) = (catalog.table(id), &shapes[usize::from(id)]);
+        let new = catalog.table(id);
+        let shape = &shapes[usize::from(id)];
         let old = self.catalog.tables.get(usize::from(id));
         if let TableKind::View(view) = &new.kind {
             let is_source_reused = matches!(migrations[usize::from(view.source)], TableMigration::Reused(_));
@@ -349,9 +353,10 @@ impl Store {
             return Err(CatalogChangeError::Partitioning { table: id });
         }
         let conversion = Conversion::new(id, old, new, now_us);
-        let rows = match self.must_load(catalog, id) {
-            true => self.reader(id).rows(Direction::Forward),
-            false => Box::new(self.table(id).pages().iter().map(RowCow::Stored)),
+        let rows = if self.must_load(catalog, id) {
+            self.reader(id).rows(Direction::Forward)
+        } else {
+            Box::new(self.table(id).pages().iter().map(RowCow::Stored))
         };
         let table = rewrite_table(catalog, shape, &conversion, rows, &mut || ())?;
         replaced(Table { disk: self.migrate_disk_rows(catalog, id, now_us), ..table })
@@ -413,10 +418,7 @@ pub(crate) fn has_new_indexes(old: &TableDef, new: &TableDef) -> bool {
 pub(crate) fn rows_migration(old: Option<&TableDef>, new: &TableDef) -> RowsMigration {
     match old {
         Some(old) if old.name == new.name && old.is_view() == new.is_view() => {
-            match has_compatible_rows(old, new) {
-                true => RowsMigration::Keep,
-                false => RowsMigration::Rewrite,
-            }
+            if has_compatible_rows(old, new) { RowsMigration::Keep } else { RowsMigration::Rewrite }
         }
         _ => RowsMigration::Empty,
     }

@@ -166,7 +166,8 @@ impl ChunkPages {
             let chunks_per_page = (PAGE_BYTES / size).min(1 << POSITION_BITS);
             ClassPages { pages: CowPages::default(), capacity, size, chunks_per_page }
         });
-        let (tails, layout_version) = (has_tails.then(Tails::default), LayoutVersion::default());
+        let tails = has_tails.then(Tails::default);
+        let layout_version = LayoutVersion::default();
         ChunkPages { classes, tails, fixed_width, row_width, count: 0, layout_version }
     }
 
@@ -326,7 +327,8 @@ impl ChunkPages {
         previous: Chunk<'_>,
     ) -> (Range<usize>, Range<usize>) {
         let width = self.row_width;
-        let (old, new) = (previous.rows.len() / width, current.rows.len() / width);
+        let old = previous.rows.len() / width;
+        let new = current.rows.len() / width;
         if current.older != previous.older {
             return (0..old, 0..new);
         }
@@ -341,7 +343,8 @@ impl ChunkPages {
         };
         let pairs = previous.rows.chunks_exact(width).zip(current.rows.chunks_exact(width));
         let first = pairs.take_while(is_same).count();
-        let (previous, current) = (&previous.rows[first * width..], &current.rows[first * width..]);
+        let previous = &previous.rows[first * width..];
+        let current = &current.rows[first * width..];
         let pairs = previous.rchunks_exact(width).zip(current.rchunks_exact(width));
         let last = pairs.take_while(is_same).count();
         (first..old - last, first..new - last)
@@ -416,7 +419,8 @@ impl ChunkPages {
     #[inline(always)]
     pub(crate) fn prefetch_newest(&self, id: ChunkId, wanted: usize) -> Option<(ChunkId, usize)> {
         let bytes = self.bytes(id);
-        let (Chunk { older, rows }, count) = (self.chunk_in(bytes), usize::from(bytes[LEN_AT]));
+        let Chunk { older, rows } = self.chunk_in(bytes);
+        let count = usize::from(bytes[LEN_AT]);
         let end = rows.as_ptr_range().end;
         let first = end.wrapping_sub(wanted.min(count).wrapping_mul(self.row_width));
         let lines = first..end.wrapping_add(self.row_width);
@@ -462,7 +466,8 @@ impl Chunks {
         rows: u64,
     ) -> (ChunkPages, Option<DirectoryNumber>) {
         let directory_rows = DIRECTORY_PAGES * PAGE_BYTES / self.pages.row_width;
-        let (mut left, mut next) = (rows.div_ceil(directory_rows as u64).max(1) as usize, None);
+        let mut left = rows.div_ceil(directory_rows as u64).max(1) as usize;
+        let mut next = None;
         let part = self.pages.freeze_with(|class, pages| {
             let first = if class == from.class { from.directory } else { 0 };
             let end = if class < from.class { 0 } else { pages.directories().min(first + left) };
@@ -554,7 +559,8 @@ impl Chunks {
         let class_pages = &mut self.pages.classes[class];
         let (mut page, mut position) = self.next[class];
         if position == class_pages.chunks_per_page {
-            (page, position) = (page + 1, 0);
+            page = page + 1;
+            position = 0;
         }
         if page == PAGES_MAX {
             return None;

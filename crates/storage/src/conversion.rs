@@ -45,7 +45,8 @@ impl<'a> Conversion<'a> {
             let position = usize::from(position);
             let column = &new.columns[position];
             let Some(old_position) = old.column(&column.name) else {
-                let (mut constant, default) = (RowBuf::default(), default_value(column, now_us));
+                let mut constant = RowBuf::default();
+                let default = default_value(column, now_us);
                 record::write(&default, column.column_type, &mut constant.fixed, &mut constant.tail);
                 parts.push(Part::Constant(constant));
                 continue;

@@ -61,7 +61,8 @@ pub(crate) fn link_shapes(catalog: &Catalog, shapes: &mut [Shape]) {
 
 impl CopyShape {
     fn new(catalog: &Catalog, shapes: &[Shape], id: TableId) -> Option<CopyShape> {
-        let (copy, source) = (catalog.table(id), catalog.table(id).copy_source()?);
+        let copy = catalog.table(id);
+        let source = catalog.table(id).copy_source()?;
         let TableKind::Table(TableOrganization::History { key, time }) = copy.kind else { return None };
         let Slot::Fixed { offset } = copy.layout.slots[time] else { return None };
         let table = catalog.tables.get(usize::from(source))?;
@@ -247,7 +248,8 @@ pub fn backfill_copy(
 ) -> Result<Option<Vec<u8>>, WriteError> {
     let store = &*stores[usize::from(partition)];
     let (shape, _) = store.copy_shape(copy);
-    let (mut groups, mut next) = (Vec::<(Vec<u8>, Vec<RowBuf>)>::new(), None);
+    let mut groups = Vec::<(Vec<u8>, Vec<RowBuf>)>::new();
+    let mut next = None;
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
     for (count, row) in store.index_range(shape.source, shape.index, from, Bound::Unbounded).enumerate() {
         let key = key::of_row(row, &shape.key_and_time);
@@ -286,7 +288,7 @@ fn backfill_group(
     shape.sort_ties(ring, &mut copied);
     let matching = copied.iter().rev().zip(rows).take_while(|(copied, row)| **copied == row.as_ref()).count();
     // Rows that were written during the backfill must follow the older ones.
-    let misplaced = Vec::from_iter(copied[..copied.len() - matching].iter().map(|row| row.to_buf()));
+    let misplaced: Vec<_> = copied[..copied.len() - matching].iter().map(|row| row.to_buf()).collect();
     for row in misplaced {
         target.delete_equal(copy, row.as_ref())?;
     }

@@ -114,7 +114,9 @@ impl<P> Directory<P> {
     /// Prefetches the reference counts of all pages. Otherwise their cache misses would dominate the cost of
     /// cloning or dropping a directory.
     fn prefetch_counts(&self) {
-        self.pages.iter().flatten().for_each(|page| prefetch_line(Arc::as_ptr(&page.target)));
+        for page in self.pages.iter().flatten() {
+            prefetch_line(Arc::as_ptr(&page.target));
+        }
     }
 }
 
@@ -213,7 +215,8 @@ impl<P> CowPages<P> {
 
     /// Returns whether a page has not been written since the snapshot `before`.
     pub(crate) fn is_unchanged_since(&self, before: &CowPages<P>, number: u32) -> bool {
-        let (now, before) = (self.pointer(number), before.pointer(number));
+        let now = self.pointer(number);
+        let before = before.pointer(number);
         now.zip(before).is_some_and(|(now, before)| now.ptr_eq(before))
     }
 
@@ -358,7 +361,8 @@ mod tests {
         let mut random = SmallRng::seed_from_u64(7);
         let mut pages = CowPages::<[u32; 4]>::default();
         let mut model = vec![None; 1000];
-        let (mut copies, mut shared) = (Vec::new(), Vec::new());
+        let mut copies = Vec::new();
+        let mut shared = Vec::new();
         // Miri, which checks the unsafe code, is about a thousand times slower.
         let (steps, numbers) = if cfg!(miri) { (1500, 40) } else { (40_000, 1000) };
         for step in 0..steps {
@@ -373,7 +377,8 @@ mod tests {
                 4 if !copies.is_empty() && step % 20 == 0 => {
                     // Snapshots of snapshots, and writes to snapshots, must be isolated too.
                     let at = random.random_range(0..copies.len());
-                    let (mut copy, mut expected) = (copies[at].0.freeze(), copies[at].1.clone());
+                    let mut copy = copies[at].0.freeze();
+                    let mut expected = copies[at].1.clone();
                     copy.set(number, [step; 4]);
                     expected[number as usize] = Some([step; 4]);
                     copies.push((copy, expected));
@@ -389,7 +394,9 @@ mod tests {
             model[number as usize] = pages.get(number).copied();
         }
         assert!(!copies.is_empty() && !shared.is_empty());
-        shared.iter().for_each(|(page, expected)| assert_eq!(**page, *expected));
+        for (page, expected) in shared.iter() {
+            assert_eq!(**page, *expected);
+        }
         copies.push((pages, model));
         for (copy, model) in &copies {
             for number in 0..1000u32 {
@@ -401,7 +408,9 @@ mod tests {
     #[test]
     fn unique_directory_does_not_imply_unique_pages() {
         let mut pages = CowPages::<[u8; 1]>::default();
-        (0..2).for_each(|number| pages.set(number, [0]));
+        for number in 0..2 {
+            pages.set(number, [0]);
+        }
         let mut copy = pages.freeze();
         pages.page_mut(0)[0] = 1;
         copy.page_mut(1)[0] = 2;
@@ -412,7 +421,9 @@ mod tests {
     fn snapshots_are_readable_during_concurrent_writes() {
         let mut pages = CowPages::<[u64; 8]>::default();
         let count = if cfg!(miri) { 20 } else { 600 };
-        (0..count).for_each(|number| pages.set(number, [u64::from(number); 8]));
+        for number in 0..count {
+            pages.set(number, [u64::from(number); 8]);
+        }
         std::thread::scope(|scope| {
             for round in 0..4u64 {
                 let copy = pages.freeze();
@@ -421,7 +432,11 @@ mod tests {
                         assert_eq!(page, &[u64::from(number) + round; 8]);
                     }
                 });
-                (0..count).for_each(|number| pages.page_mut(number).iter_mut().for_each(|word| *word += 1));
+                for number in 0..count {
+                    for word in pages.page_mut(number).iter_mut() {
+                        *word += 1;
+                    }
+                }
             }
         });
     }

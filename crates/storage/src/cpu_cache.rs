@@ -25,9 +25,13 @@ pub(crate) fn prefetch_entry(ids: &IdTable<impl Id>, tag: u32) {
 /// Prefetches the first cache lines and the last byte of `bytes`.
 #[inline]
 pub fn prefetch_bytes(bytes: &[u8]) {
-    bytes.chunks(LINE).take(STRING_LINES_MAX).for_each(|line| prefetch_line(line.as_ptr()));
+    for line in bytes.chunks(LINE).take(STRING_LINES_MAX) {
+        prefetch_line(line.as_ptr());
+    }
     // An unaligned slice can span one more line.
-    bytes.last().into_iter().for_each(|last| prefetch_line(&raw const *last));
+    for last in bytes.last() {
+        prefetch_line(&raw const *last);
+    }
 }
 
 /// Prefetches an address range into the L1 cache.

@@ -66,7 +66,8 @@ fn history_differences<'a>(
     before: &'a ChunkPages,
     time: TimeColumn,
 ) -> Vec<Difference<'a>> {
-    let (mut old, mut new) = (Vec::new(), Vec::new());
+    let mut old = Vec::new();
+    let mut new = Vec::new();
     let row = |pages: &'a ChunkPages, chunk, position: usize| {
         let width = pages.row_width();
         let row = pages.row(&pages.chunk(chunk).rows[position * width..(position + 1) * width]);

@@ -39,10 +39,13 @@ impl Store {
             Body::Rows(_) => self.stream_rows(id).map(|row| row_hash(row.row())).fold(0, u64::wrapping_add),
             // The order of the rows within a key is significant.
             Body::History(history) => {
-                let (mut sum, mut hash, mut key) = (0u64, 0u64, Vec::new());
+                let mut sum = 0u64;
+                let mut hash = 0u64;
+                let mut key = Vec::new();
                 for row in self.stream_rows(id) {
                     if !key::equals(row.row(), history.keying.columns(), &key) {
-                        (sum, hash) = (sum.wrapping_add(hash), 1);
+                        sum = sum.wrapping_add(hash);
+                        hash = 1;
                         key = key::of_row(row.row(), history.keying.columns());
                     }
                     hash = bytes_hash([hash, row_hash(row.row())].map(u64::to_le_bytes).as_flattened());

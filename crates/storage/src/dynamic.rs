@@ -274,7 +274,9 @@ fn reverse_ordered_changes<'c>(
         for (_, change) in group {
             pending.entry((&change.old.fixed, &change.old.tail)).or_default().push(change);
         }
-        let (mut left, mut later_rows, mut later_bytes) = (group.len(), Vec::new(), 0);
+        let mut left = group.len();
+        let mut later_rows = Vec::new();
+        let mut later_bytes = 0;
         for row in store.rows_at_same_time(history, group[0].1.old.as_ref()) {
             let Some(change) = pending.get_mut(&(row.fixed, row.tail)).and_then(Vec::pop) else {
                 later_bytes += row.fixed.len() + row.tail.len();

@@ -35,7 +35,8 @@ pub(crate) fn add(sum: &mut [u8], column_type: Type, value: &[u8], retract: bool
     match column_type {
         Type::Float => {
             let bits = u64::from_le_bytes(value[..8].try_into().expect("eight bytes"));
-            let (exponent, fraction) = ((bits >> 52) as usize & 0x7FF, bits & ((1 << 52) - 1));
+            let exponent = (bits >> 52) as usize & 0x7FF;
+            let fraction = bits & ((1 << 52) - 1);
             if exponent == 0x7FF {
                 return Err(Overflow);
             }
@@ -65,7 +66,8 @@ pub(crate) fn merge(sum: &mut [u8], other: &[u8]) {
 
 /// Adds or subtracts `magnitude << shift`.
 fn add_shifted(sum: &mut [u8], magnitude: u128, shift: usize, subtract: bool) {
-    let (first, bits) = (shift / 64, shift % 64);
+    let first = shift / 64;
+    let bits = shift % 64;
     let low = magnitude << bits;
     let high = if bits == 0 { 0 } else { (magnitude >> (128 - bits)) as u64 };
     let parts = [low as u64, (low >> 64) as u64, high];

@@ -129,7 +129,9 @@ impl Store {
     /// the transaction, even if the procedure ignored the error.
     #[inline]
     pub fn unguard(&mut self) -> Option<WriteError> {
-        (self.guard.scope, self.guard.tokens, self.guard.only_deletes) = (None, None, false);
+        self.guard.scope = None;
+        self.guard.tokens = None;
+        self.guard.only_deletes = false;
         self.guard.first_error.take()
     }
 

@@ -100,7 +100,8 @@ impl HashedRows {
     pub(crate) fn replace(&mut self, id: u32, row: RowRef<'_>) {
         let old = self.rows.pages.row(id);
         if !self.same_key(old, row) {
-            let (old, new) = (self.tag(old), self.tag(row));
+            let old = self.tag(old);
+            let new = self.tag(row);
             self.ids.remove(old, id);
             self.ids.insert(new, id);
         }

@@ -153,7 +153,8 @@ impl<'a> MemoryHistory<'a> {
 
     /// Like [`MemoryHistory::next_chunk`], but leaves the rows before `time_us`.
     pub(crate) fn next_chunk_from(&mut self, time_us: i64) -> &'a [u8] {
-        let (rows, width) = (self.next_chunk(true).unwrap_or_default(), self.pages.row_width());
+        let rows = self.next_chunk(true).unwrap_or_default();
+        let width = self.pages.row_width();
         if rows.is_empty() || self.time.read(rows) >= time_us {
             return rows;
         }
@@ -268,7 +269,8 @@ impl HistoryRows {
         hint: &mut usize,
         mut visit: impl FnMut(i64, RowRef<'a>),
     ) -> i64 {
-        let (pages, head) = (&self.chunks.pages, self.head(probe));
+        let pages = &self.chunks.pages;
+        let head = self.head(probe);
         let mut temporary = Directory::new();
         let directory = self.directories.get(head).unwrap_or_else(|| {
             let mut chunk = head;
@@ -319,11 +321,10 @@ impl HistoryRows {
     fn head(&self, probe: Probe<'_>) -> ChunkId {
         let pages = &self.chunks.pages;
         let oldest = |head| &pages.chunk(head).rows[..pages.row_width()];
-        let head = match probe.is_integer() {
-            true => {
-                self.heads.find(probe.tag, |head| probe.matches(|| RowRef { fixed: oldest(head), tail: &[] }))
-            }
-            false => self.heads.find(probe.tag, |head| probe.matches(|| pages.row(oldest(head)))),
+        let head = if probe.is_integer() {
+            self.heads.find(probe.tag, |head| probe.matches(|| RowRef { fixed: oldest(head), tail: &[] }))
+        } else {
+            self.heads.find(probe.tag, |head| probe.matches(|| pages.row(oldest(head))))
         };
         head.unwrap_or(NO_CHUNK)
     }
@@ -596,7 +597,8 @@ pub(crate) fn equals_before(pages: &ChunkPages, time: TimeColumn, chunk: ChunkId
 /// Returns the first index in `0..len` for which `is_before` is false. It must also be false for all later
 /// indexes.
 pub(crate) fn partition_point(len: usize, is_before: impl Fn(usize) -> bool) -> usize {
-    let (mut low, mut high) = (0, len);
+    let mut low = 0;
+    let mut high = len;
     while low < high {
         let middle = (low + high) / 2;
         if is_before(middle) {

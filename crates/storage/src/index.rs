@@ -168,7 +168,8 @@ impl Index {
                 // Different FLOAT bit patterns can have the same key encoding.
                 a.fixed[at..at + width] == b.fixed[at..at + width]
                     || column.column_type == Type::Float && {
-                        let (mut encoded_a, mut encoded_b) = ([0; 8], [0; 8]);
+                        let mut encoded_a = [0; 8];
+                        let mut encoded_b = [0; 8];
                         key::encode_fixed(&a.fixed[at..], Type::Float, &mut encoded_a);
                         key::encode_fixed(&b.fixed[at..], Type::Float, &mut encoded_b);
                         encoded_a == encoded_b
@@ -192,7 +193,9 @@ impl Index {
             Entries::Variable(set) => {
                 let entry =
                     variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
-                entry.into_iter().for_each(|entry| set.insert(entry));
+                for entry in entry {
+                    set.insert(entry);
+                }
             }
             Entries::Batch(batch) => {
                 batch.inserted.push(entry(&self.entry_columns, self.lookup, row, id).into())
@@ -211,7 +214,9 @@ impl Index {
             Entries::Variable(set) => {
                 let entry =
                     variable_entry(self.expressions.as_deref(), &self.entry_columns, self.lookup, row, id);
-                entry.into_iter().for_each(|entry| set.remove(&entry));
+                for entry in entry {
+                    set.remove(&entry);
+                }
             }
             Entries::Batch(batch) => {
                 batch.removed.push(entry(&self.entry_columns, self.lookup, row, id).into())
@@ -255,8 +260,12 @@ impl Index {
                 }
             }
             Entries::Variable(set) => {
-                batch.removed.iter().for_each(|entry| set.remove(entry));
-                batch.inserted.drain(..).for_each(|entry| set.insert(entry));
+                for entry in batch.removed.iter() {
+                    set.remove(entry);
+                }
+                for entry in batch.inserted.drain(..) {
+                    set.insert(entry);
+                }
             }
             Entries::Clustering | Entries::Batch(_) => {
                 unreachable!("a batch wraps fixed-width or variable-length entries")
@@ -294,7 +303,8 @@ impl Index {
 
     /// Bulk-loads an empty index from all rows of its table.
     pub(crate) fn fill<'a>(&mut self, rows: impl Iterator<Item = (u32, RowRef<'a>)>) {
-        let (columns, lookup) = (&self.entry_columns, self.lookup);
+        let columns = &self.entry_columns;
+        let lookup = self.lookup;
         match &mut self.entries {
             Entries::Clustering => {}
             Entries::Batch(_) => unreachable!("an index is never bulk-loaded during a batch"),
@@ -463,7 +473,8 @@ impl Index {
     #[inline]
     pub(crate) fn clustering_of<'e>(&self, mut entry: &'e [u8]) -> (&'e [u8], i64) {
         let RowLookup::ByClustering { key, time } = self.lookup else { unreachable!("not a history index") };
-        let (mut key_bytes, mut time_us) = (&[][..], 0);
+        let mut key_bytes = &[][..];
+        let mut time_us = 0;
         for (position, column) in self.entry_columns.iter().enumerate() {
             let length = column.width().or_else(|| key::encoded_len(&[*column], entry));
             let value;

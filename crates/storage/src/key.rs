@@ -106,7 +106,9 @@ pub fn encode_fixed(bytes: &[u8], column_type: Type, encoded: &mut [u8]) {
             encoded.copy_from_slice(&bits.to_be_bytes());
         }
         (width, _) => {
-            encoded.iter_mut().zip(bytes[..width].iter().rev()).for_each(|(to, from)| *to = *from);
+            for (to, from) in encoded.iter_mut().zip(bytes[..width].iter().rev()) {
+                *to = *from;
+            }
             encoded[0] ^= 0x80;
         }
     }

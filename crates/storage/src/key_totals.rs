@@ -126,19 +126,23 @@ impl Cursor {
     /// Moves back to an earlier edge. A short move preserves the read-ahead steps, because events often
     /// arrive slightly out of order.
     fn retreat(&mut self, local: LocalTimeline<'_, '_>, measure: &Measure, edge_us: i64, ahead_max: usize) {
-        let (mut steps, mut others) = (Vec::new(), Point::zero(measure, edge_us));
+        let mut steps = Vec::new();
+        let mut others = Point::zero(measure, edge_us);
         let end = ScanEnd { until_us: self.point.time_us, more_times: 0 };
         local.scan(edge_us, end, &mut self.hint, |time_us, row| {
-            match others.rows == 0 && steps.len() < ahead_max {
-                true => count_by_time(&mut steps, measure, time_us, row),
-                false => others.count(measure, row),
+            if others.rows == 0 && steps.len() < ahead_max {
+                count_by_time(&mut steps, measure, time_us, row)
+            } else {
+                others.count(measure, row)
             }
             if steps.len() + self.ahead.len() > ahead_max || others.rows > 0 {
                 self.ahead.clear();
                 self.horizon_us = self.horizon_us.min(steps.first().map_or(time_us, |step| step.time_us));
             }
         });
-        steps.iter().chain([&others]).for_each(|step| self.point.add(step, -1));
+        for step in steps.iter().chain([&others]) {
+            self.point.add(step, -1);
+        }
         self.ahead.extend(steps.into_iter().rev().filter(|step| step.time_us < self.horizon_us));
         self.point.time_us = edge_us;
     }
@@ -179,11 +183,12 @@ fn spacing(measure: &Measure) -> i64 {
 /// Returns the number of checkpoints at or before `time_us`. Skips the search if `guess` is correct.
 fn count_up_to(checkpoints: &VecDeque<Point>, time_us: i64, guess: usize) -> usize {
     let is_included = |point: &Point| point.time_us <= time_us;
-    match checkpoints.get(guess.wrapping_sub(1)).is_some_and(is_included)
+    if checkpoints.get(guess.wrapping_sub(1)).is_some_and(is_included)
         && !checkpoints.get(guess).is_some_and(is_included)
     {
-        true => guess,
-        false => checkpoints.partition_point(is_included),
+        guess
+    } else {
+        checkpoints.partition_point(is_included)
     }
 }
 
@@ -244,10 +249,12 @@ impl KeyTotals {
         }
         // Limit the read-ahead memory to about one byte per row.
         let more_times = READ_AHEAD_MAX.min(self.rows() / (measure.edges * point_bytes(measure)));
-        let (cursor, checkpoints, spacing) =
-            (&mut self.cursors[edge], &mut self.checkpoints, spacing(measure));
+        let cursor = &mut self.cursors[edge];
+        let checkpoints = &mut self.checkpoints;
+        let spacing = spacing(measure);
         let mut position = count_up_to(checkpoints, edge_us, cursor.checkpoints);
-        let (floor, from_us) = (&checkpoints[position - 1], cursor.point.time_us);
+        let floor = &checkpoints[position - 1];
+        let from_us = cursor.point.time_us;
         let is_nearer = from_us.abs_diff(edge_us) < edge_us.abs_diff(floor.time_us);
         if from_us > edge_us && is_nearer && cursor.point.rows - floor.rows <= 2 * spacing {
             return cursor.retreat(local, measure, edge_us, 2 * more_times);
@@ -259,7 +266,8 @@ impl KeyTotals {
         cursor.advance(local, measure, ScanEnd { until_us: edge_us, more_times }, |point| {
             if point.rows >= due_rows {
                 checkpoints.insert(position, point.clone());
-                (position, due_rows) = (position + 1, point.rows + spacing);
+                position = position + 1;
+                due_rows = point.rows + spacing;
             }
         });
         cursor.checkpoints = position;
@@ -328,9 +336,11 @@ impl KeyTotals {
     }
 
     pub(crate) fn bytes(&self, measure: &Measure) -> usize {
-        let (mut slots, mut points) = (self.checkpoints.capacity() - 1, self.checkpoints.len() - 1);
+        let mut slots = self.checkpoints.capacity() - 1;
+        let mut points = self.checkpoints.len() - 1;
         for Cursor { ahead, .. } in &self.cursors {
-            (slots, points) = (slots + ahead.capacity(), points + ahead.len());
+            slots = slots + ahead.capacity();
+            points = points + ahead.len();
         }
         KeyTotals::bytes_min(measure) + slots * size_of::<Point>() + points * totals_bytes(measure)
     }

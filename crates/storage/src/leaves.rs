@@ -60,8 +60,8 @@ fn is_less(a: &[u8], b: &[u8]) -> bool {
     // The two words may overlap. This is harmless: if the first words are equal, so is the overlap.
     let number = |entry: &[u8]| {
         let entry = &entry[..entry.len().min(16)];
-        let (first, last) =
-            (u64::from_be_bytes(*entry.first_chunk()?), u64::from_be_bytes(*entry.last_chunk()?));
+        let first = u64::from_be_bytes(*entry.first_chunk()?);
+        let last = u64::from_be_bytes(*entry.last_chunk()?);
         Some(u128::from(first) << 64 | u128::from(last))
     };
     match (number(a), number(b)) {
@@ -92,7 +92,8 @@ impl Leaf {
     /// Returns the first position for which `is_before` is false, using a branchless binary search.
     #[inline]
     fn partition_point(&self, width: usize, is_before: impl Fn(&[u8]) -> bool) -> usize {
-        let (mut low, mut size) = (0, self.len);
+        let mut low = 0;
+        let mut size = self.len;
         while size > 1 {
             let middle = low + size / 2;
             low = std::hint::select_unpredictable(is_before(self.entry(middle, width)), middle, low);
@@ -134,7 +135,8 @@ impl Leaf {
 
     #[inline]
     fn insert(&mut self, position: usize, entry: &[u8]) {
-        let (at, end) = (position * entry.len(), self.len * entry.len());
+        let at = position * entry.len();
+        let end = self.len * entry.len();
         if at < end {
             self.bytes.copy_within(at..end, at + entry.len());
         }
@@ -217,7 +219,9 @@ impl Leaves {
     /// Prefetches the leaf for `entry`.
     pub(crate) fn prefetch(&self, entry: &[u8]) {
         let leaf = &self.leaves[self.floor(entry).1 as usize];
-        leaf.bytes[..leaf.len * self.width].chunks(LINE).for_each(|line| prefetch_line(line.as_ptr()));
+        for line in leaf.bytes[..leaf.len * self.width].chunks(LINE) {
+            prefetch_line(line.as_ptr());
+        }
     }
 
     /// Adds an entry unless it is already present.
@@ -241,7 +245,8 @@ impl Leaves {
     /// takes only two comparisons and one write.
     #[inline]
     pub(crate) fn insert_packed(&mut self, entry: u128) {
-        let (width, bytes) = (self.width, entry.to_be_bytes());
+        let width = self.width;
+        let bytes = entry.to_be_bytes();
         let finger = self.finger(&bytes);
         if self.leaves[self.fingers[finger] as usize].append(entry, width).is_none() {
             self.insert(&bytes[..width]);
@@ -256,12 +261,10 @@ impl Leaves {
         // Split at the insertion point if the inserts look sequential, and otherwise in the middle.
         let in_order = position == leaf.len || position == leaf.last_position + 1;
         let cut = if in_order { position } else { leaf.len / 2 };
-        let (high, moved) = (leaf.high, leaf.bytes[cut * width..leaf.len * width].to_vec());
+        let high = leaf.high;
+        let moved = leaf.bytes[cut * width..leaf.len * width].to_vec();
         leaf.len = cut;
-        let low = match moved.is_empty() {
-            true => pad(entry),
-            false => pad(&moved[..width]),
-        };
+        let low = if moved.is_empty() { pad(entry) } else { pad(&moved[..width]) };
         leaf.high = low;
         let new = self.allocate(high);
         let right = &mut self.leaves[new as usize];
@@ -310,7 +313,8 @@ impl Leaves {
         }
         let next = self.directory[&high] as usize;
         let width = self.width;
-        let (len, more) = (self.leaves[number].len, self.leaves[next].len);
+        let len = self.leaves[number].len;
+        let more = self.leaves[next].len;
         if len > 0 && len + more > self.capacity * 3 / 4 {
             return;
         }
@@ -497,9 +501,10 @@ mod tests {
                 };
                 let new = entry(random.random_range(0..5) * 63 + 3, second, width);
                 for _ in 0..2 {
-                    match width <= 16 && random.random() {
-                        true => leaves.insert_packed(u128::from_be_bytes(*pad(&new).first_chunk().unwrap())),
-                        false => leaves.insert(&new),
+                    if width <= 16 && random.random() {
+                        leaves.insert_packed(u128::from_be_bytes(*pad(&new).first_chunk().unwrap()))
+                    } else {
+                        leaves.insert(&new)
                     }
                 }
                 model.insert(new);

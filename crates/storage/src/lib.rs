@@ -243,7 +243,8 @@ impl WriteError {
                 format!("{}.{column} requires a lowercase UUID with hyphens", table.name)
             }
             WriteError::RowTooLong { table } => {
-                let (name, limit) = (&catalog.table(table).name, tollgate_schema::row::ROW_BYTES_MAX);
+                let name = &catalog.table(table).name;
+                let limit = tollgate_schema::row::ROW_BYTES_MAX;
                 format!("row is too long for {name}: shorten its values to {limit} bytes in total")
             }
             WriteError::TooLong { table, column } => {

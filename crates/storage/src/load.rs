@@ -93,7 +93,8 @@ impl Loader {
         }
         let [_, _, low, high, ..] = *bytes else { return Err("truncated header".into()) };
         let count = usize::from(u16::from_le_bytes([low, high]));
-        let (catalog, shapes) = (&self.store.catalog, &self.store.shapes);
+        let catalog = &self.store.catalog;
+        let shapes = &self.store.shapes;
         if count > shapes.len() || bytes != header(catalog, shapes, count) {
             return Err("the header has an unsupported version or does not match the catalog".into());
         }

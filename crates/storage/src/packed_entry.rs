@@ -29,7 +29,9 @@ struct Part {
 impl PackedLayout {
     /// Returns the layout, or `None` if the entries cannot be packed.
     pub(crate) fn new(columns: &[KeyColumn], has_id: bool) -> Option<PackedLayout> {
-        let (mut parts, mut zeros, mut shift) = (Vec::new(), 0, u128::BITS);
+        let mut parts = Vec::new();
+        let mut zeros = 0;
+        let mut shift = u128::BITS;
         for column in columns {
             let Slot::Fixed { offset } = column.slot else { return None };
             let is_integer =

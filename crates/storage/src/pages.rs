@@ -189,7 +189,8 @@ mod tests {
                         rows.push(row);
                     }
                 }
-                let (now, then) = (store.pages(table), before.pages(table));
+                let now = store.pages(table);
+                let then = before.pages(table);
                 let mut found = BTreeSet::new();
                 let mut visited = 0;
                 let mut add = |row: RowRef<'_>| {

@@ -315,9 +315,10 @@ impl Table {
         from: Bound<&[u8]>,
         to: Bound<&[u8]>,
     ) -> IndexRange<'a> {
-        let (entries, rows) = match index.is_clustering() {
-            true => (None, index.clustered_rows(self.history(), from, to)),
-            false => (Some((index, index.range(from, to))), Vec::new()),
+        let (entries, rows) = if index.is_clustering() {
+            (None, index.clustered_rows(self.history(), from, to))
+        } else {
+            (Some((index, index.range(from, to))), Vec::new())
         };
         IndexRange { table: self, entries, rows: rows.into_iter(), tiers: None }
     }

@@ -94,16 +94,24 @@ impl<'a> RowPrefetch<'a> {
         // Match by hash tag only, because comparing keys would have to wait for the row to load from memory.
         let find =
             |ids: &IdTable, number: &mut u32| ids.find(*number, |_| true).map(|id| *number = id).is_some();
-        histories.iter().for_each(|(history, tag, _)| prefetch_entry(history.heads(), *tag as u32));
-        rows.iter().for_each(|(table, tag, _)| prefetch_entry(table.ids(), *tag));
+        for (history, tag, _) in histories.iter() {
+            prefetch_entry(history.heads(), *tag as u32);
+        }
+        for (table, tag, _) in rows.iter() {
+            prefetch_entry(table.ids(), *tag);
+        }
         histories.retain_mut(|(history, number, _)| {
             history.heads().find(*number as u32, |_| true).map(|id| *number = id.0).is_some()
         });
         rows.retain_mut(|(table, number, _)| find(table.ids(), number));
-        rows.iter().for_each(|(table, id, _)| table.rows.pages.prefetch(*id));
+        for (table, id, _) in rows.iter() {
+            table.rows.pages.prefetch(*id);
+        }
         let with_strings = rows.iter().filter(|(.., extent)| extent.has_strings);
         with_strings.for_each(|(table, id, _)| prefetch_bytes(table.rows.pages.row(*id).tail));
-        histories.iter().for_each(|(history, id, _)| history.chunk_pages().prefetch_header(ChunkId(*id)));
+        for (history, id, _) in histories.iter() {
+            history.chunk_pages().prefetch_header(ChunkId(*id));
+        }
         while !histories.is_empty() {
             histories.retain_mut(
                 #[inline(always)]
@@ -139,13 +147,17 @@ impl Store {
     /// Prefetches the group's row. Call this some time after [`Store::prefetch_groups_of`].
     #[inline]
     pub(crate) fn prefetch_group_row(&self, group: GroupPrefetch) {
-        self.stored_view(group.view).iter().for_each(|view| view.prefetch_row(group.tag));
+        for view in self.stored_view(group.view).iter() {
+            view.prefetch_row(group.tag);
+        }
     }
 
     /// Prefetches the strings of the group's row. Call this some time after [`Store::prefetch_group_row`].
     #[inline]
     pub(crate) fn prefetch_group_strings(&self, group: GroupPrefetch) {
-        self.stored_view(group.view).iter().for_each(|view| view.prefetch_strings(group.tag));
+        for view in self.stored_view(group.view).iter() {
+            view.prefetch_strings(group.tag);
+        }
     }
 
     fn stored_view(&self, view: TableId) -> Option<&View> {
@@ -174,7 +186,9 @@ mod tests {
             let extent = Extent { newest_rows, has_strings: newest_rows > 0 };
             let mut prefetch = RowPrefetch::default();
             for table in 0..3 {
-                tags.iter().for_each(|tag| prefetch.add(&store, table, *tag, extent));
+                for tag in tags.iter() {
+                    prefetch.add(&store, table, *tag, extent);
+                }
             }
             assert_eq!((prefetch.rows.len(), prefetch.histories.len()), (3, 3));
             prefetch.run();

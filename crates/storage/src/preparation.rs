@@ -155,7 +155,8 @@ impl Preparation {
     /// the change cannot introduce conflicts between rows.
     pub fn needs_snapshots(&self) -> bool {
         !self.tables.iter().all(|prepared| {
-            let (old, new) = (self.before.table(prepared.id), self.after.table(prepared.id));
+            let old = self.before.table(prepared.id);
+            let new = self.after.table(prepared.id);
             matches!(prepared.table, Some(Table { body: Body::Rows(_), .. }))
                 && (&old.kind, &old.primary_key) == (&new.kind, &new.primary_key)
                 && new.visible().starts_with(old.visible())
@@ -258,17 +259,20 @@ impl Preparation {
             return Err(failure);
         }
         let prepared = &mut self.tables[position];
-        let (id, table) = (prepared.id, usize::from(prepared.id));
+        let id = prepared.id;
+        let table = usize::from(prepared.id);
         let conversion =
             Conversion::new(id, &self.before.tables[table], &self.after.tables[table], self.now_us);
-        let (now, mut last_snapshot) = (source.memory_pages(), prepared.last_snapshot.take());
+        let now = source.memory_pages();
+        let mut last_snapshot = prepared.last_snapshot.take();
         // If a flush has replaced the table, start over with the few rows that are still in memory.
         if prepared
             .generation
             .replace(source.generation.clone())
             .is_some_and(|last| last != *source.generation)
         {
-            (pending, last_snapshot) = (PendingRows::SinceSnapshot, None);
+            pending = PendingRows::SinceSnapshot;
+            last_snapshot = None;
         }
         let copied = match (pending, &last_snapshot) {
             (PendingRows::Written(rows, conflicts), _) => {
@@ -353,8 +357,9 @@ fn prepare_view(
     id: TableId,
     view_def: &ViewDef,
 ) {
-    let (old, new, source) =
-        (before.tables.get(usize::from(id)), after.table(id), after.table(view_def.source));
+    let old = before.tables.get(usize::from(id));
+    let new = after.table(id);
+    let source = after.table(view_def.source);
     if source.is_stream() || ViewPlan::is_virtual(after, view_def) {
         return;
     }
@@ -440,7 +445,9 @@ impl PreparedTable {
         if self.is_ahead {
             // Some rows were copied after the snapshot was taken. A live tail that matches the snapshot may
             // therefore still differ from the tail in the prepared table.
-            differences.iter_mut().for_each(|difference| difference.has_same_tail = false);
+            for difference in differences.iter_mut() {
+                difference.has_same_tail = false;
+            }
         }
         self.indexes().for_each(Index::begin_batch);
         match (now.0, self.id_map.take()) {
@@ -594,9 +601,10 @@ impl PreparedTable {
         let old = rows.rows.pages.row(id);
         // Tails rarely change, and reading them would miss the cache.
         let has_same_tail = difference.has_same_tail && conversion.fixed(new, image);
-        let new = match has_same_tail {
-            true => RowRef { fixed: &image.fixed, tail: old.tail },
-            false => conversion.row(new, image)?,
+        let new = if has_same_tail {
+            RowRef { fixed: &image.fixed, tail: old.tail }
+        } else {
+            conversion.row(new, image)?
         };
         let has_same_keys = rows.keying.is_some()
             && rows.same_key(old, new)
@@ -612,9 +620,10 @@ impl PreparedTable {
             view.retract_unchecked(old);
             view.add_unchecked(new).map_err(|error| error.for_view(*view_id))?;
         }
-        match has_same_tail {
-            true => rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed),
-            false => rows.replace(id, image.as_ref()),
+        if has_same_tail {
+            rows.rows.pages.fixed_mut(id).copy_from_slice(&image.fixed)
+        } else {
+            rows.replace(id, image.as_ref())
         }
         Ok(true)
     }
@@ -625,7 +634,9 @@ impl PreparedTable {
         let row = table.rows().rows.pages.row(id).to_buf();
         table.rows_mut().remove(id);
         table.remove_from_indexes(row.as_ref(), id);
-        self.views.iter_mut().for_each(|(_, view)| view.retract_unchecked(row.as_ref()));
+        for (_, view) in self.views.iter_mut() {
+            view.retract_unchecked(row.as_ref());
+        }
     }
 
     fn remove(&mut self, row: RowRef<'_>, order: Option<Order>, equals_before: usize) {
@@ -647,7 +658,9 @@ impl PreparedTable {
             };
             table.remove_from_indexes(row, id);
         }
-        self.views.iter_mut().for_each(|(_, view)| view.retract_unchecked(row));
+        for (_, view) in self.views.iter_mut() {
+            view.retract_unchecked(row);
+        }
     }
 
     /// Inserts a row and returns its ID, or [`NO_ID`] if only views are built.

@@ -54,7 +54,9 @@ mod tests {
             }
             let mut rows: Vec<_> = store.scan(table).map(|row| row.row().to_buf()).collect();
             rows.sort_by(|a, b| a.tail.cmp(&b.tail));
-            let (mark, frozen, full) = (store.mark(), store.freeze(), store.memory()[usize::from(table)]);
+            let mark = store.mark();
+            let frozen = store.freeze();
+            let full = store.memory()[usize::from(table)];
             let digest = frozen.table_digest(table);
             let [half, empty] = [0, 1].map(|first| {
                 for row in rows.iter().skip(first).step_by(2) {

@@ -35,7 +35,8 @@ impl Store {
         targets: &mut [Store],
         target_of: &dyn Fn(RowRef<'_>) -> usize,
     ) -> Result<(), WriteError> {
-        let (source, plan) = (self.view(view), &self.view(view).plan);
+        let source = self.view(view);
+        let plan = &self.view(view).plan;
         let mut distinct: BTreeMap<&[u8], Vec<RowRef<'_>>> = BTreeMap::new();
         for (_, value) in source.values.rows.pages.iter() {
             let length = key::encoded_len(&plan.key, value.tail).expect("a value starts with its group key");
@@ -44,7 +45,8 @@ impl Store {
         for (_, row) in source.rows.pages.iter() {
             let target = &mut targets[target_of(visible(plan, row))].views[usize::from(view)];
             let target = target.as_mut().expect("the stores have the same catalog");
-            let (group, mut merged) = (key::of_row(row, &plan.key), row.to_buf());
+            let group = key::of_row(row, &plan.key);
+            let mut merged = row.to_buf();
             if let Some(other) = target.remove(&group) {
                 view_row::merge(plan, &mut merged, other.as_ref())
                     .map_err(|_| WriteError::SumOverflow { view })?;
@@ -79,8 +81,10 @@ mod tests {
              CREATE VIEW total AS SELECT {items} FROM s;"
         );
         let catalog = Arc::new(ddl::parse(&ddl).unwrap());
-        let (mut random, new) = (SmallRng::seed_from_u64(1), || Store::new(catalog.clone()));
-        let (mut whole, mut merged) = (new(), [new()]);
+        let mut random = SmallRng::seed_from_u64(1);
+        let new = || Store::new(catalog.clone());
+        let mut whole = new();
+        let mut merged = [new()];
         for _ in 0..4 {
             let mut part = new();
             for number in 0..60 {

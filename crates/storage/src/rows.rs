@@ -119,7 +119,8 @@ impl RowPages {
     /// Returns a row, which must exist.
     #[inline]
     pub(crate) fn row(&self, id: u32) -> RowRef<'_> {
-        let (number, slot) = (self.page_of(id), self.slot_of(id));
+        let number = self.page_of(id);
+        let slot = self.slot_of(id);
         let page = self.pages.page(number);
         debug_assert!(is_live(page, slot), "row {id} does not exist");
         self.row_at(page, slot)
@@ -202,7 +203,8 @@ impl RowPages {
                 &whole
             }
         };
-        let (number, slot) = (self.page_of(id), self.slot_of(id));
+        let number = self.page_of(id);
+        let slot = self.slot_of(id);
         if let Some(tails) = &mut self.tails {
             let page = self.pages.page_mut(number);
             let at = slot as usize * self.stored_width + self.width;
@@ -254,7 +256,9 @@ impl RowPages {
         while let Some((number, page)) = pages.next() {
             if let Some((next, page)) = pages.peek() {
                 let both = [Some(*page), before.pages.get(*next)];
-                both.into_iter().flatten().for_each(|page| prefetch_bytes(page));
+                for page in both.into_iter().flatten() {
+                    prefetch_bytes(page);
+                }
             }
             let page_before = before.pages.get(number);
             let changed = match page_before {
@@ -288,7 +292,8 @@ impl RowPages {
     fn changed_slots(&self, page: &BytesPage, page_before: &BytesPage) -> SlotSet {
         const STEP: usize = 64;
         let mut slots = SlotSet::default();
-        let (live, live_before) = (live_bits(page), live_bits(page_before));
+        let live = live_bits(page);
+        let live_before = live_bits(page_before);
         let bits = live.iter().zip(live_before).rev().map(|(now, before)| now ^ before);
         bits.zip(&mut slots.0).for_each(|(changed, slots)| *slots = changed);
         let rows = self.rows_per_page as usize * self.stored_width;
@@ -296,7 +301,9 @@ impl RowPages {
         for (step, (now, before)) in steps.enumerate() {
             if now != before {
                 let last = (step * STEP + now.len() - 1) / self.stored_width;
-                (step * STEP / self.stored_width..=last).for_each(|slot| slots.add(slot));
+                for slot in step * STEP / self.stored_width..=last {
+                    slots.add(slot);
+                }
             }
         }
         slots
@@ -402,7 +409,8 @@ impl Rows {
         };
         let pages = &mut self.pages;
         pages.track_write(id, true);
-        let (number, slot) = (pages.page_of(id), pages.slot_of(id));
+        let number = pages.page_of(id);
+        let slot = pages.slot_of(id);
         let page = pages.pages.page_mut(number);
         debug_assert!(!is_live(page, slot), "row {id} already exists");
         page[PAGE_BYTES - 1 - slot as usize / 8] |= 1 << (slot % 8);
@@ -446,7 +454,8 @@ impl Rows {
     /// Removes a row, which must exist.
     pub(crate) fn remove(&mut self, id: u32) {
         self.pages.track_write(id, true);
-        let (number, slot) = (self.pages.page_of(id), self.pages.slot_of(id));
+        let number = self.pages.page_of(id);
+        let slot = self.pages.slot_of(id);
         let page = self.pages.pages.page_mut(number);
         assert!(is_live(page, slot), "row {id} does not exist");
         page[PAGE_BYTES - 1 - slot as usize / 8] &= !(1 << (slot % 8));
@@ -521,7 +530,8 @@ mod tests {
     #[test]
     fn rows_of_any_width_have_two_billion_ids() {
         for width in [4, 31, 1300, 4000] {
-            let (mut rows, fixed) = (Rows::new(width, false), vec![7; width]);
+            let mut rows = Rows::new(width, false);
+            let fixed = vec![7; width];
             rows.next = IDS_END - 512;
             rows.pages.pages.start_at(rows.pages.page_of(rows.next));
             let ids: Vec<u32> =

@@ -38,7 +38,8 @@ impl<'a, I: Iterator<Item = RowCow<'a>>> Iterator for Runs<'_, I> {
             let Some(row) = self.rows.by_ref().find(|row| plan.admits(row.row())) else {
                 return self.current.take().map(finish);
             };
-            let (row, mut image) = (row.row(), RowBuf::default());
+            let row = row.row();
+            let mut image = RowBuf::default();
             plan.init_group(row, &mut image);
             let group = key::of_row(image.as_ref(), &plan.key);
             let done = match &self.current {

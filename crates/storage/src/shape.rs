@@ -117,7 +117,7 @@ pub(crate) fn key_columns(table: &TableDef, columns: &[usize]) -> Vec<KeyColumn>
 /// Returns the shapes of all tables, indexed by table ID.
 pub(crate) fn shapes(catalog: &Catalog) -> Vec<Shape> {
     assert!(catalog.tables.len() <= usize::from(TableId::MAX), "too many tables: {}", catalog.tables.len());
-    let mut shapes = Vec::from_iter(catalog.tables.iter().map(Shape::new));
+    let mut shapes: Vec<_> = catalog.tables.iter().map(Shape::new).collect();
     crate::copies::link_shapes(catalog, &mut shapes);
     shapes
 }

@@ -83,11 +83,14 @@ mod tests {
     fn readers_see_the_rows_as_of_the_last_share() {
         let ddl = "CREATE TABLE t (k VARCHAR(16) NOT NULL, v VARCHAR(16), PRIMARY KEY (k));";
         let catalog = Arc::new(ddl::parse(ddl).unwrap());
-        let (mut owner, mut reader) = (Store::new(catalog.clone()), Store::new(catalog.clone()));
-        let (mut random, mut model) = (SmallRng::seed_from_u64(1), BTreeMap::new());
+        let mut owner = Store::new(catalog.clone());
+        let mut reader = Store::new(catalog.clone());
+        let mut random = SmallRng::seed_from_u64(1);
+        let mut model = BTreeMap::new();
         owner.share(0, &mut [&mut reader]);
         for round in 0..300 {
-            let (mark, shared) = (owner.mark(), model.clone());
+            let mark = owner.mark();
+            let shared = model.clone();
             for _ in 0..random.random_range(1..8) {
                 let name = random.random_range(0..200).to_string();
                 let row = [Value::from(name.as_str()), Value::Varchar(round.to_string())];

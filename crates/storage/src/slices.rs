@@ -48,7 +48,8 @@ impl ReadSnapshot {
     /// table is not a history table, has disk rows or fits in one slice.
     pub fn first_slice(&self, table: TableId, rows: u64) -> Option<SliceCursor> {
         let Contents::History(history) = &self.tables[usize::from(table)] else { return None };
-        let (from, layout_version) = (DirectoryNumber::default(), history.pages.layout_version.clone());
+        let from = DirectoryNumber::default();
+        let layout_version = history.pages.layout_version.clone();
         (history.count() > rows && self.disk(table).is_none()).then_some(SliceCursor {
             history: table,
             rows,
@@ -97,7 +98,9 @@ mod tests {
             );
             let store = Store::new(Arc::new(ddl::parse(&text).unwrap()));
             let mut events = Events { store, random: SmallRng::seed_from_u64(seed), count: 0 };
-            (0..6000).for_each(|_| events.add(0));
+            for _ in 0..6000 {
+                events.add(0);
+            }
             events
         }
 
@@ -124,16 +127,20 @@ mod tests {
         /// Scans the table, calling `between` after taking each slice. Returns the visited IDs, or `None` if
         /// the scan was invalidated.
         fn scan(&mut self, mut between: impl FnMut(&mut Events)) -> Option<BTreeSet<i64>> {
-            let (mut next, mut visited, mut slices) =
-                (self.store.freeze().first_slice(0, 1), BTreeSet::new(), 0);
+            let mut next = self.store.freeze().first_slice(0, 1);
+            let mut visited = BTreeSet::new();
+            let mut slices = 0;
             while let Some(cursor) = next {
                 let slice = self.store.freeze_slice(&cursor)?;
                 between(self);
                 let Ok(()) = slice.visit::<Infallible>(&mut |rows| {
-                    rows.iter().for_each(|row| assert!(visited.insert(self.id(*row)), "row visited twice"));
+                    for row in rows.iter() {
+                        assert!(visited.insert(self.id(*row)), "row visited twice");
+                    }
                     Ok(())
                 });
-                (next, slices) = (slice.next, slices + 1);
+                next = slice.next;
+                slices = slices + 1;
             }
             assert!(slices > 3, "{slices} slices");
             Some(visited)
@@ -142,9 +149,12 @@ mod tests {
 
     #[test]
     fn scan_visits_each_row_once_despite_inserts_and_expiry() {
-        let (mut events, mut expired) = (Events::new(1), BTreeSet::new());
+        let mut events = Events::new(1);
+        let mut expired = BTreeSet::new();
         let visited = events.scan(|events| {
-            (0..300).for_each(|_| events.add(0));
+            for _ in 0..300 {
+                events.add(0);
+            }
             for _ in 0..20 {
                 let row = events.any_row();
                 expired.insert(events.id(row.as_ref()));
@@ -163,7 +173,8 @@ mod tests {
             assert!(events.store.delete_equal(0, row.as_ref()).unwrap());
         };
         let restored = |events: &mut Events| {
-            let (row, mark) = (events.any_row(), events.store.mark());
+            let row = events.any_row();
+            let mark = events.store.mark();
             assert!(events.store.expire(0, row.as_ref()).unwrap());
             events.store.rollback_to(mark);
         };

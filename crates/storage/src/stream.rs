@@ -89,7 +89,8 @@ pub(crate) struct StreamRows {
 
 impl StreamRows {
     pub(crate) fn new(fixed_width: usize, first: u64) -> StreamRows {
-        let (chunks, base_chunk) = (CowPages::default(), first / CHUNK_ROWS);
+        let chunks = CowPages::default();
+        let base_chunk = first / CHUNK_ROWS;
         StreamRows { chunks, base_chunk, fixed_width, first, retained_from: first, next: first }
     }
 
@@ -147,13 +148,16 @@ impl StreamRows {
     pub(crate) fn slice(&self, from: u64, before: u64, bytes: usize) -> StreamSlice {
         let from = from.max(self.first);
         let before = before.clamp(self.first, self.next);
-        let (mut chunks, mut taken, mut to) = (Vec::new(), 0, from);
+        let mut chunks = Vec::new();
+        let mut taken = 0;
+        let mut to = from;
         while to < before && (taken < bytes || to == from) {
             let chunk = self.chunks.share(self.page_of(to));
             let end = before.min((to / CHUNK_ROWS + 1) * CHUNK_ROWS);
             // Usually the whole chunk fits, so its rows need not be measured individually.
             if to.is_multiple_of(CHUNK_ROWS) && taken + chunk.bytes.len() < bytes {
-                (taken, to) = (taken + chunk.bytes.len(), end);
+                taken = taken + chunk.bytes.len();
+                to = end;
             }
             while to < end && (taken < bytes || to == from) {
                 taken += chunk.entry(to % CHUNK_ROWS).len();

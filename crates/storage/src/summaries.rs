@@ -234,7 +234,8 @@ impl Window {
             });
         }
         fits.then(|| {
-            (contents.span, self.refusals_left) = (span, DISTANT_READS);
+            contents.span = span;
+            self.refusals_left = DISTANT_READS;
             self.contents.insert(contents)
         })
     }
@@ -277,12 +278,14 @@ impl<'a> Timeline<'a> {
         create: impl FnOnce() -> S,
         read: impl FnOnce(&mut S, usize) -> T,
     ) -> Option<T> {
-        let (key, id) = (self.encoded_key()?, (signature, self.stores.len()));
+        let key = self.encoded_key()?;
+        let id = (signature, self.stores.len());
         let span = (after_us.min(until_us), until_us);
         let shared = self.find_window(&key, id).or_else(|| self.add_window(&key, id, span))?;
         let mut window = lock(&shared);
         let Contents { summary, rows, .. } = window.slide(self, &key, span, create)?;
-        let (summary, rows): (&mut dyn Any, _) = (&mut **summary, *rows);
+        let summary: &mut dyn Any = &mut **summary;
+        let rows = *rows;
         let result = read(summary.downcast_mut().expect("a signature has one summary type"), rows);
         drop(window);
         for local in self.locals(&key).filter(|_| rows < ROWS_MIN) {
@@ -301,7 +304,8 @@ impl<'a> Timeline<'a> {
 
     /// Adds an empty window to every partition, if the capacity allows it.
     fn add_window(&self, key: &[u8], id: WindowId, span: Span) -> Option<SharedWindow> {
-        let (used, capacity) = (USED_BYTES.load(Relaxed), CAPACITY_BYTES.load(Relaxed));
+        let used = USED_BYTES.load(Relaxed);
+        let capacity = CAPACITY_BYTES.load(Relaxed);
         if used >= capacity || used > capacity / 2 && self.rows_in(span, LARGE_ROWS).is_some() {
             return None;
         }
@@ -318,8 +322,8 @@ impl<'a> Timeline<'a> {
     /// Returns the rows that leave (-1) or enter (1) a window when it slides to `span`, except those that
     /// enter at its end. Returns `None` if sliding there and back would cost more than a scan.
     fn edge_changes(&self, contents: &Contents, span: Span) -> Option<Vec<(RowRef<'a>, i64)>> {
-        let ([older, newer], [entering, _]) =
-            (difference(contents.span, span), difference(span, contents.span));
+        let [older, newer] = difference(contents.span, span);
+        let [entering, _] = difference(span, contents.span);
         let mut changes = Vec::new();
         for (span, sign) in [(older, -1), (newer, -1), (entering, 1)] {
             let rows = self.rows_in(span, ROWS_MIN + contents.rows / 4 - changes.len())?;
@@ -330,7 +334,8 @@ impl<'a> Timeline<'a> {
 
     /// Returns the rows in a span, or `None` if there are more than `rows_max`.
     fn rows_in(&self, (after_us, until_us): Span, rows_max: usize) -> Option<Vec<RowRef<'a>>> {
-        let (time, mut rows) = (self.locals(&[]).next()?.columns().time, Vec::new());
+        let time = self.locals(&[]).next()?.columns().time;
+        let mut rows = Vec::new();
         if after_us < until_us {
             self.visit(until_us, |row| {
                 let is_inside = time.read(row.fixed) > after_us;

@@ -87,7 +87,9 @@ mod tests {
 
     /// Sweeps the whole table and returns how often each row was visited.
     fn full_sweep(store: &Store, table: TableId, pages_max: usize) -> BTreeMap<String, u32> {
-        let (mut visits, mut cursor, mut steps) = (BTreeMap::new(), SweepCursor::default(), 0);
+        let mut visits = BTreeMap::new();
+        let mut cursor = SweepCursor::default();
+        let mut steps = 0;
         loop {
             let next = store.sweep(table, cursor, pages_max, &mut |row| {
                 let name = record::decode_row(store.catalog().table(table), row).pop().unwrap();
@@ -126,7 +128,8 @@ mod tests {
             let mut store = filled(3000);
             let def = store.catalog().table(table).clone();
             let id_column = def.column("ID").unwrap();
-            let (mut cursor, mut sweeps) = (SweepCursor::default(), 0);
+            let mut cursor = SweepCursor::default();
+            let mut sweeps = 0;
             while sweeps < 3 {
                 let mut found = Vec::new();
                 let next = store.sweep(table, cursor, 4, &mut |row| {

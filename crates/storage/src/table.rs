@@ -79,7 +79,8 @@ impl Body {
 impl Table {
     pub(crate) fn new(catalog: &Catalog, id: TableId, shape: &Shape) -> Table {
         let definition = catalog.table(id);
-        let (width, has_tails) = (definition.layout.fixed_width, definition.layout.tail_columns > 0);
+        let width = definition.layout.fixed_width;
+        let has_tails = definition.layout.tail_columns > 0;
         let body = match &definition.kind {
             TableKind::Table(TableOrganization::Keyed) => {
                 Body::Rows(HashedRows::new(width, has_tails, Some(Keying::new(shape.key.clone()))))
@@ -194,7 +195,9 @@ impl Table {
     pub(crate) fn add_to_indexes(&mut self, row: RowRef<'_>, id: u32) {
         self.totals.insert(row, &self.body);
         if self.is_indexed {
-            self.indexes.iter_mut().for_each(|index| index.insert(row, id));
+            for index in self.indexes.iter_mut() {
+                index.insert(row, id);
+            }
         }
     }
 
@@ -216,7 +219,9 @@ impl Table {
             return;
         }
         let Body::History(history) = &self.body else {
-            self.indexes.iter_mut().for_each(|index| index.remove(row, id));
+            for index in self.indexes.iter_mut() {
+                index.remove(row, id);
+            }
             return;
         };
         let mut scratch = Vec::new();

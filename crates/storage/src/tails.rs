@@ -30,7 +30,9 @@ const SIZE_STEP: usize = 16;
 
 /// The smallest class that fits a length, indexed by the length in units of `SIZE_STEP`.
 const CLASS_OF_STEPS: [u8; SIZES[SIZES.len() - 1] / SIZE_STEP + 1] = {
-    let (mut classes, mut steps, mut class) = ([0; _], 0, 0);
+    let mut classes = [0; _];
+    let mut steps = 0;
+    let mut class = 0;
     while steps < classes.len() {
         class += (SIZES[class] < steps * SIZE_STEP) as usize;
         classes[steps] = class as u8;
@@ -124,7 +126,8 @@ impl Class {
             return Some((page, slot.into()));
         }
         if (self.next_slot + 1) * size > PAGE_BYTES {
-            (self.next_page, self.next_slot) = (self.next_page + 1, 0);
+            self.next_page = self.next_page + 1;
+            self.next_slot = 0;
         }
         if self.next_page == PAGES_MAX {
             return None;
@@ -195,7 +198,8 @@ impl Tails {
 
     /// Stores a tail and returns its location.
     pub(crate) fn insert(&mut self, tail: &[u8]) -> [u8; TAIL_REF_BYTES] {
-        let (len, version) = (tail.len(), *self.version.get_mut() as u16);
+        let len = tail.len();
+        let version = *self.version.get_mut() as u16;
         let class = class_of(len);
         if let Some(&size) = SIZES.get(class) {
             let size_class = &mut self.classes[class];
@@ -214,7 +218,8 @@ impl Tails {
             self.large_used += 1;
             self.large_used - 1
         });
-        let (page, slot) = (number / LARGE_PER_PAGE as u32, number as usize % LARGE_PER_PAGE);
+        let page = number / LARGE_PER_PAGE as u32;
+        let slot = number as usize % LARGE_PER_PAGE;
         if self.large.get(page).is_none() {
             self.large.set(page, [const { None }; LARGE_PER_PAGE]);
         }

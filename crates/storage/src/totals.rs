@@ -126,9 +126,10 @@ impl TableTotals {
 
     /// Returns whether the budget allows another temporary key.
     pub(crate) fn has_budget(&self, local: LocalTimeline<'_, '_>, measure: &Measure) -> bool {
-        match self.has_measures() {
-            true => has_budget(&mut self.lock(), local, measure),
-            false => has_budget(&mut [], local, measure),
+        if self.has_measures() {
+            has_budget(&mut self.lock(), local, measure)
+        } else {
+            has_budget(&mut [], local, measure)
         }
     }
 
@@ -184,8 +185,8 @@ impl TableTotals {
         self.summaries.change(row, sign);
         if let Some(Ok(measures)) = self.measures.get_mut().map(Mutex::get_mut) {
             measures.retain_mut(|cached| {
-                let (key, time_us) =
-                    (key::of_row(row, &[cached.columns.key]), cached.columns.time.read(row.fixed));
+                let key = key::of_row(row, &[cached.columns.key]);
+                let time_us = cached.columns.time.read(row.fixed);
                 cached.update(&key, |totals, measure| totals.change(measure, time_us, row, sign));
                 cached.count_change(table_rows);
                 !cached.keys.is_empty() && cached.idle_changes < IDLE_CHANGES + cached.bytes

@@ -40,7 +40,8 @@ pub enum CheckFailure {
 
 impl CheckFailure {
     pub(crate) fn message(self, table: &TableDef, check: u16) -> String {
-        let (name, table) = (table.checks[usize::from(check)].name.to_ascii_lowercase(), &table.name);
+        let name = table.checks[usize::from(check)].name.to_ascii_lowercase();
+        let table = &table.name;
         let problem = match self {
             CheckFailure::Violation => {
                 return format!("a row of {table} violates check constraint \"{name}\"");
@@ -102,7 +103,8 @@ impl Store {
             && needs_validation(old, new)
             && rows_migration(Some(old), new) != RowsMigration::Empty;
         let Some(compile) = self.validator_compiler.filter(|_| is_needed) else { return Ok(()) };
-        let (validator, conversion) = (compile(new, id), Conversion::new(id, old, new, now_us));
+        let validator = compile(new, id);
+        let conversion = Conversion::new(id, old, new, now_us);
         let mut image = RowBuf::default();
         self.stream_rows(id)
             .try_for_each(|row| Ok(validator.validate(conversion.row(row.row(), &mut image)?)?))

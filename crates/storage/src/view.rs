@@ -132,7 +132,9 @@ impl View {
     /// Prefetches the first row with `tag`, which is most likely the group's row.
     #[inline]
     pub(crate) fn prefetch_row(&self, tag: u32) {
-        self.ids.find(tag, |_| true).into_iter().for_each(|id| self.rows.pages.prefetch(id));
+        for id in self.ids.find(tag, |_| true) {
+            self.rows.pages.prefetch(id);
+        }
     }
 
     /// Prefetches the strings of the first row with `tag`.

@@ -36,7 +36,8 @@ impl Store {
         let written = self.written_mut(table)?;
         let mut rows = written.take(counts.written);
         let count = rows.len().saturating_add(counts.unlisted);
-        let (listed, mut unlisted_page) = (written.count(), written.unlisted_page);
+        let listed = written.count();
+        let mut unlisted_page = written.unlisted_page;
         let all = &self.table(table).rows().rows;
         // Move on to uncopied pages only once the queue of written rows is empty. Otherwise the queue would
         // keep growing until all pages are copied.
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn take_written_returns_existing_rows_once() {
-        let (mut store, mut replica) = (watched_store(), watched_store());
+        let mut store = watched_store();
+        let mut replica = watched_store();
         for n in 1..=3 {
             dynamic::insert(&mut store, 0, &row(n, 0), 0).expect("a new key");
         }

@@ -71,9 +71,10 @@ impl Store {
         let Body::Rows(rows) = &mut target.body else { panic!("table {table} is not a keyed table or heap") };
         // Resolving the tail may miss the cache, so skip it unless a key or index could need it.
         let key_is_fixed = self.shapes[usize::from(table)].key_is_fixed;
-        let old = match key_is_fixed && !target.is_indexed {
-            true => RowRef { fixed: rows.rows.pages.fixed(id.0), tail: &[] },
-            false => rows.rows.pages.row(id.0),
+        let old = if key_is_fixed && !target.is_indexed {
+            RowRef { fixed: rows.rows.pages.fixed(id.0), tail: &[] }
+        } else {
+            rows.rows.pages.row(id.0)
         };
         assert!(
             fixed.len() == old.fixed.len(),

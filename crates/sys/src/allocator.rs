@@ -76,9 +76,10 @@ unsafe impl GlobalAlloc for Allocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         // SAFETY: the caller upholds the contract of `GlobalAlloc`.
         let start = unsafe {
-            match layout.align() <= NATURAL_ALIGN {
-                true => libmimalloc_sys::mi_malloc(layout.size()).cast(),
-                false => self.0.alloc(layout),
+            if layout.align() <= NATURAL_ALIGN {
+                libmimalloc_sys::mi_malloc(layout.size()).cast()
+            } else {
+                self.0.alloc(layout)
             }
         };
         record_allocation(start, layout.size());
@@ -130,7 +131,8 @@ pub fn retain_freed_memory() {
 pub fn adapt_to_limit(limit_bytes: u64) {
     const HUGE_PAGES_LIMIT_BYTES_MIN: u64 = 2 << 30;
     if limit_bytes < HUGE_PAGES_LIMIT_BYTES_MIN {
-        let (disable, unused): (c_long, c_long) = (1, 0);
+        let disable: c_long = 1;
+        let unused: c_long = 0;
         // SAFETY: this option takes only integers. If the call fails, huge pages stay enabled.
         unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, disable, unused, unused, unused) };
     }

@@ -81,7 +81,8 @@ fn reading() -> Reading {
 /// because the delay would look like a clock jump.
 pub fn exact_reading() -> Reading {
     loop {
-        let (before, now) = (reading(), reading());
+        let before = reading();
+        let now = reading();
         if now.monotonic_us - before.monotonic_us < 10_000 {
             return now;
         }

@@ -58,7 +58,8 @@ pub struct ClockGuard {
 impl ClockGuard {
     /// Creates a guard that accepts the current system time.
     pub fn trusting(now: Reading) -> ClockGuard {
-        let (offset_us, observed_us) = (now.offset_us(), now.system_us);
+        let offset_us = now.offset_us();
+        let observed_us = now.system_us;
         ClockGuard { offset_us, jump_us: 0, observed_us, jumped_at_us: 0, is_lower_bound: false }
     }
 
@@ -81,7 +82,8 @@ impl ClockGuard {
         self.observed_us = now.node_us(self.offset_us);
         let jump_us = now.system_us.saturating_sub(self.observed_us);
         if jump_us.abs_diff(self.jump_us) > TOLERANCE_US as u64 {
-            (self.jump_us, self.jumped_at_us) = (jump_us, now.monotonic_us);
+            self.jump_us = jump_us;
+            self.jumped_at_us = now.monotonic_us;
         }
         let is_downtime = self.is_lower_bound && (0..=DOWNTIME_MAX_US).contains(&jump_us);
         let has_settled = now.monotonic_us.saturating_sub(self.jumped_at_us) >= SETTLE_US;

@@ -74,7 +74,8 @@ pub fn start() -> io::Result<()> {
     std::thread::Builder::new().name("stderr".to_string()).spawn(write_lines)?;
     IS_STARTED.store(true, Ordering::Release);
     std::panic::set_hook(Box::new(|panic| {
-        let (thread, trace) = (std::thread::current(), Backtrace::capture());
+        let thread = std::thread::current();
+        let trace = Backtrace::capture();
         let trace =
             if trace.status() == BacktraceStatus::Captured { trace.to_string() } else { String::new() };
         QUEUE.push(format!("thread '{}' {panic}\n{trace}", thread.name().unwrap_or("<unnamed>")).as_bytes());
@@ -142,9 +143,12 @@ mod tests {
 
     #[test]
     fn overflow_and_write_errors_drop_and_count_whole_lines() {
-        let (queue, mut output) = (Queue::new(), Vec::new());
+        let queue = Queue::new();
+        let mut output = Vec::new();
         let lines = [b'a', b'b', b'c'].map(|byte| vec![byte; LOG_OUTPUT_BYTES_MAX / 2]);
-        lines.iter().for_each(|line| queue.push(line));
+        for line in lines.iter() {
+            queue.push(line);
+        }
         assert_eq!(queue.state.lock().dropped, 1);
         assert_eq!([(); 2].map(|()| queue.write_next(&mut output)), [false, true]);
         assert!(output == lines[..2].concat());

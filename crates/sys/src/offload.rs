@@ -154,7 +154,8 @@ mod tests {
     async fn endless_work_shares_the_workers_and_stops_when_aborted() {
         let mut running = Vec::new();
         for _ in 0..=REQUEST_WORKERS {
-            let ((start, started), (alive, dropped)) = (oneshot::channel(), oneshot::channel::<()>());
+            let (start, started) = oneshot::channel();
+            let (alive, dropped) = oneshot::channel::<()>();
             let handle = tokio::spawn(task(run(async move {
                 start.send(()).unwrap();
                 while !alive.is_closed() {

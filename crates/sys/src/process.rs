@@ -40,7 +40,8 @@ impl CpuLoad {
     }
 
     pub fn end_interval(&self) {
-        let (now, now_ms) = (clock::now(), cpu_ms().unwrap_or(0));
+        let now = clock::now();
+        let now_ms = cpu_ms().unwrap_or(0);
         let (started, start_ms) = std::mem::replace(&mut *self.started.lock(), (now, now_ms));
         let elapsed_ms = now.duration_since(started).as_millis().max(1) as u64;
         self.percent.store(now_ms.saturating_sub(start_ms) * 100 / elapsed_ms, Ordering::Relaxed);
@@ -111,7 +112,8 @@ mod tests {
 
     #[test]
     fn proc_statistics_are_plausible() {
-        let (max, open) = (open_files_max(), open_files().unwrap_or(0));
+        let max = open_files_max();
+        let open = open_files().unwrap_or(0);
         assert!(max >= open && open > 0, "{open} of {max}");
         assert!(!hostname().is_empty());
         let load = CpuLoad::start();

@@ -44,8 +44,10 @@ pub fn disk_resume_bytes(disk_free_min: u64) -> u64 {
 pub fn usage(data_dir: &Path) -> Usage {
     static CGROUP_BYTES: LazyLock<Option<u64>> = LazyLock::new(process::cgroup_memory_bytes);
     let anonymous_bytes = process::memory().anonymous_bytes;
-    let (machine_bytes, disk_free_bytes) = (process::machine_bytes(), disk_free_bytes(data_dir));
-    let (live_bytes, peak_bytes) = (HEAP.live.load(Relaxed) as u64, HEAP.peak.load(Relaxed) as u64);
+    let machine_bytes = process::machine_bytes();
+    let disk_free_bytes = disk_free_bytes(data_dir);
+    let live_bytes = HEAP.live.load(Relaxed) as u64;
+    let peak_bytes = HEAP.peak.load(Relaxed) as u64;
     let fatal_bytes = machine_bytes.min(CGROUP_BYTES.unwrap_or(u64::MAX));
     Usage { anonymous_bytes, machine_bytes, disk_free_bytes, live_bytes, peak_bytes, fatal_bytes }
 }

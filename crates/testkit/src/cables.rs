@@ -29,8 +29,8 @@ impl Cables {
     pub fn start(ports: &[SocketAddr]) -> Arc<Cables> {
         let cables = Arc::new(Cables::default());
         for (node, port) in ports.iter().copied().enumerate() {
-            let (listener, cables) =
-                (TcpListener::bind((HOST, port.port())).expect("a port"), cables.clone());
+            let listener = TcpListener::bind((HOST, port.port())).expect("a port");
+            let cables = cables.clone();
             std::thread::spawn(move || {
                 for caller in listener.incoming().flatten() {
                     let cables = cables.clone();

@@ -48,7 +48,8 @@ pub fn pack(rules: usize) -> PackDef {
     let mut policy = POLICY.to_string();
     for rule in 3..rules {
         let column = ["amount", "merchant_risk", "country_risk"][rule % 3];
-        let (count, sum) = (WINDOWS[rule * 5 % 8], WINDOWS[rule * 7_919 / 8 % 8]);
+        let count = WINDOWS[rule * 5 % 8];
+        let sum = WINDOWS[rule * 7_919 / 8 % 8];
         let limit = rule * 3_701 % 9_000 + 1;
         let _ = write!(
             policy,

@@ -197,7 +197,8 @@ pub fn random_request(users: u32, below: &mut impl FnMut(u32) -> u32) -> Request
         _ => 1 + i64::from(below(200_000)),
     };
     let mut flag = || [None, None, Some(false), Some(false), Some(true)][below(5) as usize];
-    let (is_emulator, is_rooted) = (flag(), flag());
+    let is_emulator = flag();
+    let is_rooted = flag();
     let id = [None, Some(""), Some("d1"), Some("d1"), Some("d1"), Some("d1")][below(6) as usize];
     let locations = [
         Location::Missing,
@@ -313,8 +314,10 @@ mod tests {
             state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
             ((state >> 33) % u64::from(bound)) as u32
         };
-        let (mut counters, mut at_ms) = (Counters::default(), MORNING_MS);
-        let (mut levels, mut scores) = (BTreeMap::new(), BTreeMap::new());
+        let mut counters = Counters::default();
+        let mut at_ms = MORNING_MS;
+        let mut levels = BTreeMap::new();
+        let mut scores = BTreeMap::new();
         for _ in 0..100_000 {
             at_ms = random_time_after(at_ms, &mut below);
             let request = random_request(60, &mut below);

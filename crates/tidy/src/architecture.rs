@@ -82,7 +82,8 @@ fn listed_paths_exist() {
 #[test]
 fn front_ends_do_not_depend_on_each_other() {
     let lock: toml::Table = fs::read_to_string(root().join("Cargo.lock")).unwrap().parse().unwrap();
-    let (mut front_ends, mut found) = (0, Vec::new());
+    let mut front_ends = 0;
+    let mut found = Vec::new();
     for package in lock["package"].as_array().unwrap() {
         let name = package["name"].as_str().unwrap();
         front_ends += usize::from(name.starts_with("tollgate-api-"));
@@ -201,7 +202,8 @@ fn every_limit_is_used() {
 /// OpenAPI schemas share one namespace, in which utoipa silently replaces a schema that has the same name.
 #[test]
 fn openapi_schema_names_are_unique() {
-    let (mut owners, mut found) = (BTreeMap::new(), Vec::new());
+    let mut owners = BTreeMap::new();
+    let mut found = Vec::new();
     for source in sources().iter().filter(|source| is_server(source)) {
         let code = source.non_test_code();
         for (derives, item) in code.split("#[derive(").skip(1).filter_map(|rest| rest.split_once(")]")) {

@@ -18,7 +18,8 @@ fn has_anchor(page: &str, anchor: &str) -> bool {
 
 #[test]
 fn every_page_is_in_the_table_of_contents() {
-    let (sources, summary) = (sources(), read("docs/SUMMARY.md"));
+    let sources = sources();
+    let summary = read("docs/SUMMARY.md");
     let pages =
         sources.iter().filter(|s| s.has_extension(&["md"])).filter_map(|s| s.path.strip_prefix("docs/"));
     let missing = pages.filter(|page| *page != "SUMMARY.md" && !summary.contains(&format!("({page})")));
@@ -50,9 +51,10 @@ fn links_resolve_to_headings_and_stay_within_the_book() {
 
 #[test]
 fn every_alert_has_a_runbook() {
-    let (rules, runbooks) = (read("packaging/monitoring/rules.yaml"), read("docs/operations/runbooks.md"));
-    let mut alerts =
-        Vec::from_iter(rules.lines().filter_map(|line| Some(line.split_once("- alert: ")?.1.to_owned())));
+    let rules = read("packaging/monitoring/rules.yaml");
+    let runbooks = read("docs/operations/runbooks.md");
+    let mut alerts: Vec<_> =
+        rules.lines().filter_map(|line| Some(line.split_once("- alert: ")?.1.to_owned())).collect();
     assert!(!alerts.is_empty());
     alerts.retain(|alert| !has_anchor(&runbooks, &alert.to_lowercase()));
     assert_no_violations("every alert must have a section in docs/operations/runbooks.md", &alerts);

@@ -60,10 +60,9 @@ fn invariants_reference_existing_tests() {
 #[test]
 fn pci_dss_table_references_existing_tests() {
     let sources = sources();
-    let (tests, document) = (
-        tests(&sources),
-        sources.iter().find(|s| s.path == "docs/operations/security.md").expect("the document exists"),
-    );
+    let tests = tests(&sources);
+    let document =
+        sources.iter().find(|s| s.path == "docs/operations/security.md").expect("the document exists");
     let rows = document.text.split_once("\n## PCI DSS 4\n").expect("the section exists").1.lines();
     let named: Vec<&str> = rows
         .filter_map(|row| row.rsplit('|').nth(1))

@@ -55,7 +55,9 @@ pub(crate) fn run(steps: &mut Steps<'_>, arguments: &[String]) {
         fs::write(tests_directory(workspace).join("test.conf"), format!("bootstrap.servers={address}\n"))?;
         let logs = workspace.tools().join("librdkafka-logs");
         fs::create_dir_all(&logs).with_context(|| format!("cannot create {}", logs.display()))?;
-        let (mut passed, mut skipped, mut slow) = (0, 0, Vec::new());
+        let mut passed = 0;
+        let mut skipped = 0;
+        let mut slow = Vec::new();
         for (number, outcome) in outcomes(workspace, &numbers, &logs)? {
             match outcome {
                 Outcome::Passed(_) => passed += 1,
@@ -289,7 +291,9 @@ fn run_one(workspace: &Workspace, test: &str, logs: &Path) -> Result<Outcome> {
 /// Parses the summary table, which has a `<MAIN>` row with the total time and one row per subtest.
 fn outcome(number: &str, success: bool, output: &str) -> Outcome {
     let rows = output.lines().filter_map(row);
-    let (mut seconds, mut passed, mut skipped) = (0.0, false, false);
+    let mut seconds = 0.0;
+    let mut passed = false;
+    let mut skipped = false;
     for (name, verdict, row_seconds) in rows {
         if name.starts_with(number) {
             passed |= verdict == "PASSED";

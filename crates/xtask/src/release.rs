@@ -32,11 +32,13 @@ const RULES_TRAINING: [&str; 2] = ["decisions --calls 200000", "windows --events
 pub(crate) fn run(steps: &mut Steps<'_>) {
     steps.step("profile-guided build and packaging", |workspace, _| {
         let merger = profile_merger()?;
-        let (directory, output) = (workspace.target.join("guided"), workspace.target.join("packages"));
+        let directory = workspace.target.join("guided");
+        let output = workspace.target.join("packages");
         for stale in [&directory, &output].into_iter().filter(|stale| stale.exists()) {
             fs::remove_dir_all(stale)?;
         }
-        let (raw_profiles, profile) = (directory.join("counts"), directory.join("tollgate.profdata"));
+        let raw_profiles = directory.join("counts");
+        let profile = directory.join("tollgate.profdata");
         let instrumented = build(workspace, &directory, "-Cprofile-generate", &raw_profiles)?;
         train(&instrumented.join("tollgate"), &directory.join("data"))?;
         for arguments in RULES_TRAINING {
@@ -44,7 +46,8 @@ pub(crate) fn run(steps: &mut Steps<'_>) {
         }
         run_checked(Command::new(merger).arg("merge").arg("-o").arg(&profile).arg(&raw_profiles))?;
         let guided = build(workspace, &directory, "-Cprofile-use", &profile)?;
-        let (server, bench) = (output.join("tollgate"), guided.join("bench"));
+        let server = output.join("tollgate");
+        let bench = guided.join("bench");
         fs::create_dir_all(&output)?;
         fs::copy(guided.join("tollgate"), &server)?;
         println!(
@@ -92,13 +95,15 @@ fn train(server: &Path, data: &Path) -> Result<()> {
         fs::remove_dir_all(data)?;
     }
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let (mut node, mut completed) = (demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?, 0);
+    let mut node = demo(ANALYSES_DEMO, address.port()).arg(data).spawn()?;
+    let mut completed = 0;
     while node.try_wait()?.is_none() {
         let analysis = format!("{} --url {address}", ANALYSES[completed % ANALYSES.len()]);
         // The command fails while the node is starting or stopping.
-        match tollgate(&analysis).output()?.status.success() {
-            true => completed += 1,
-            false => std::thread::park_timeout(Duration::from_millis(200)),
+        if tollgate(&analysis).output()?.status.success() {
+            completed += 1
+        } else {
+            std::thread::park_timeout(Duration::from_millis(200))
         }
     }
     ensure!(

@@ -70,7 +70,8 @@ impl<'a> Steps<'a> {
 
     /// Runs Cargo as a step and returns whether it succeeded.
     pub(crate) fn cargo(&mut self, name: &str, arguments: &[&str]) -> bool {
-        let (mut command, failures) = (cargo(self.workspace), self.failures.len());
+        let mut command = cargo(self.workspace);
+        let failures = self.failures.len();
         command.args(arguments);
         self.step(name, |_, _| run_recorded(command));
         self.failures.len() == failures
@@ -153,7 +154,8 @@ pub(crate) fn capture_stdout(command: &mut Command) -> Result<String> {
 
 /// Runs a command and echoes its output. On failure, the error contains all output except progress lines.
 pub(crate) fn run_recorded(mut command: Command) -> Result<()> {
-    let (name, (reader, writer)) = (command_line(&command), std::io::pipe()?);
+    let name = command_line(&command);
+    let (reader, writer) = std::io::pipe()?;
     command.stdout(writer.try_clone()?).stderr(writer);
     let mut child = command.spawn().with_context(|| format!("cannot start {name}"))?;
     // The command holds the write end of the pipe, which must be closed for the loop to end.

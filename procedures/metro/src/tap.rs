@@ -90,7 +90,8 @@ pub(crate) fn money(cents: i32) -> String {
 /// Passes `prefix` and the amount as `D.CC` to `consume` as string fragments, without allocating.
 #[inline(always)]
 fn with_money<T>(prefix: &str, cents: i32, consume: impl FnOnce(&[&str]) -> T) -> T {
-    let (amount, mut dollars) = (cents.unsigned_abs(), itoa::Buffer::new());
+    let amount = cents.unsigned_abs();
+    let mut dollars = itoa::Buffer::new();
     let digit = |number: u32| &"0123456789"[number as usize % 10..][..1];
     let sign = if cents < 0 { "-" } else { "" };
     consume(&[prefix, sign, dollars.format(amount / 100), ".", digit(amount / 10), digit(amount)])

@@ -57,7 +57,9 @@ pub(crate) fn validate_entry(
     };
     let read = tx.read();
     let card = read.cards().peek(row);
-    let (card_type, balance, expires_us) = (card.card_type(), card.balance(), card.expires());
+    let card_type = card.card_type();
+    let balance = card.balance();
+    let expires_us = card.expires();
     let rides = card.accepted_entries();
     if card.enabled() == 0 {
         return reject(tx, &tap, Check::Enabled, TapResponse::CardDisabled);

@@ -133,7 +133,8 @@ pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort
     let last = read(tx, AuditRead { from: None, limit: 1 })?.pop();
     let AuditRow { serial, event, previous, hash } = &AuditRow::after(last, event);
     let AuditEvent { at_us, kind, user_name, origin, subject } = event;
-    let (serial, at_us) = (serial.cast_signed(), *at_us);
+    let serial = serial.cast_signed();
+    let at_us = *at_us;
     tx.tollgate_audit().append(TollgateAudit {
         serial,
         at_us,
@@ -148,7 +149,8 @@ pub(super) fn append(tx: &mut Tx<'_>, mut event: AuditEvent) -> Result<(), Abort
 }
 
 fn read(tx: &mut Tx<'_>, AuditRead { from, limit }: AuditRead) -> Result<Vec<AuditRow>, Abort> {
-    let (stream, limit) = (tx.tables()[usize::from(TollgateAudit::ID)], limit.min(PAGE_ROWS_MAX));
+    let stream = tx.tables()[usize::from(TollgateAudit::ID)];
+    let limit = limit.min(PAGE_ROWS_MAX);
     let (first, next) = tx.store().stream_bounds(stream);
     let from = from.unwrap_or(next.saturating_sub(limit)).clamp(first, next);
     let rows = tx.store().stream_read(stream, from, limit as usize).map(|(serial, _, row)| {

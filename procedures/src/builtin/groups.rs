@@ -203,7 +203,8 @@ fn save(tx: &mut Tx<'_>, GroupSave { group, state, has_members }: GroupSave) -> 
         }
     }
     if state.is_some() && !has_members {
-        let (topic, metadata) = (NO_TOPIC.to_string(), String::new());
+        let topic = NO_TOPIC.to_string();
+        let metadata = String::new();
         let marker = CommittedOffset { topic, part: NO_PART, offset: 0, leader_epoch: -1, metadata };
         return commit(tx, GroupCommit { group, committed: marker });
     }
@@ -250,7 +251,8 @@ fn groups_after(tx: &Tx<'_>, after: &str) -> Vec<ScannedGroup> {
 
 fn expire(tx: &mut Tx<'_>, call: GroupsExpire) -> Result<DeletedGroups, Abort> {
     let GroupsExpire { after, retention_us, unused_retention_us } = call;
-    let (groups, now_us) = (groups_after(tx, &after), tx.now_us());
+    let groups = groups_after(tx, &after);
+    let now_us = tx.now_us();
     let last = groups.last().map(|scanned| scanned.group.clone());
     let mut deleted = Vec::new();
     for ScannedGroup { group, empty_since_us, offsets } in groups {
@@ -261,7 +263,8 @@ fn expire(tx: &mut Tx<'_>, call: GroupsExpire) -> Result<DeletedGroups, Abort> {
         let empty_since_us = empty_since_us.unwrap_or(i64::MIN);
         let is_old =
             |at_us: i64, max_age_us: i64| now_us.saturating_sub(at_us.max(empty_since_us)) > max_age_us;
-        let (mut left, has_no_offsets) = (offsets.len(), offsets.is_empty());
+        let mut left = offsets.len();
+        let has_no_offsets = offsets.is_empty();
         for (topic, part, at_us) in offsets {
             if is_old(at_us, retention_us) {
                 tx.tollgate_offsets().delete(&group, &topic, part)?;
@@ -371,7 +374,8 @@ mod tests {
         }
 
         fn commit(&mut self, now_us: i64, group: &str, topic: &str) {
-            let (group, topic) = (group.to_string(), topic.to_string());
+            let group = group.to_string();
+            let topic = topic.to_string();
             let committed =
                 CommittedOffset { topic, part: 0, offset: 5, leader_epoch: 0, metadata: String::new() };
             commit(&mut self.at(now_us), GroupCommit { group, committed }).unwrap();
@@ -441,7 +445,9 @@ mod tests {
             partition.commit(0, group, "b");
         }
         partition.commit(0, "only a", "a");
-        let (mut after, mut deleted, mut calls) = (String::new(), Vec::new(), 0);
+        let mut after = String::new();
+        let mut deleted = Vec::new();
+        let mut calls = 0;
         loop {
             let call = GroupsDeleteTopic { after, topic: "a".to_string() };
             let result = delete_topic(&mut partition.at(0), call).unwrap();

@@ -249,7 +249,8 @@ pub fn discard_topic_records(store: &mut Store, topic: i64, now_us: i64) -> Resu
     let mut rows = Vec::new();
     for row in store.scan(TollgateLogs::ID) {
         let log = TollgateLogsRef::from(stored(row));
-        let (end, bytes) = (Value::BigInt(log.next_offset()), Value::BigInt(log.bytes()));
+        let end = Value::BigInt(log.next_offset());
+        let bytes = Value::BigInt(log.bytes());
         let row = [Value::BigInt(topic), Value::Integer(log.part()), end.clone(), end, bytes];
         rows.extend((log.topic() == topic).then_some(row));
     }
@@ -303,14 +304,16 @@ fn batches_from<'t>(
     let mut to = from.clone();
     key::push_integer(offset, Type::BigInt, &mut from);
     key::push_integer(i64::MAX, Type::BigInt, &mut to);
-    let (from, to) = (Bound::Excluded(from.as_slice()), Bound::Included(to.as_slice()));
+    let from = Bound::Excluded(from.as_slice());
+    let to = Bound::Included(to.as_slice());
     let table = TollgateBatches::ID;
     tx.store().index_range(table, OFFSET_INDEX, from, to).map(TollgateBatchesRef::from)
 }
 
 fn read(tx: &mut Tx<'_>, call: LogRead) -> Result<LogPage, Abort> {
     let LogRead { topic, part, offset, bytes } = call;
-    let (mut batches, mut total_bytes) = (Vec::new(), 0);
+    let mut batches = Vec::new();
+    let mut total_bytes = 0;
     for row in batches_from(tx, topic, part, offset).take(BATCHES_PER_CALL_MAX) {
         total_bytes += row.batch().len() as u64;
         if total_bytes > bytes && !batches.is_empty() {
@@ -333,7 +336,9 @@ fn trim(tx: &mut Tx<'_>, call: LogTrim) -> Result<LogBounds, Abort> {
     let Some(log) = tx.read().tollgate_logs().get(topic, part) else {
         return Ok(LogBounds { first_offset: 0, next_offset: 0 });
     };
-    let (mut first, next, mut bytes) = (log.first_offset(), log.next_offset(), log.bytes());
+    let mut first = log.first_offset();
+    let next = log.next_offset();
+    let mut bytes = log.bytes();
     first = first.max(before_offset.min(next));
     let mut expired = Vec::new();
     for row in batches_from(tx, topic, part, i64::MIN).take(BATCHES_PER_CALL_MAX) {
@@ -390,7 +395,8 @@ fn drop_topic(tx: &mut Tx<'_>, LogDrop { topic }: LogDrop) -> Result<bool, Abort
 fn sizes(tx: &mut Tx<'_>, _: LogSizes) -> Result<Vec<LogSize>, Abort> {
     let logs = tx.read().tollgate_logs().scan();
     let logs = logs.map(|log| {
-        let (topic, part) = (log.topic(), log.part());
+        let topic = log.topic();
+        let part = log.part();
         let first = batches_from(tx, topic, part, i64::MIN).next();
         let is_untrimmed = first.is_some_and(|batch| batch.next_offset() <= log.first_offset());
         LogSize { topic, part, bytes: log.bytes(), is_untrimmed }
@@ -451,12 +457,14 @@ mod tests {
         let mut models: [Model; 4] = Default::default();
         for n in 0..20_000_i64 {
             let index = rng.random_range(0..4);
-            let (topic, part) = (index as i64 / 2, index as i32 % 2);
+            let topic = index as i64 / 2;
+            let part = index as i32 % 2;
             let model = &mut models[index];
             let mut tx = Tx::new(&mut store, &FIRST_TABLES, n, 0);
             match rng.random_range(0..10) {
                 0..5 => {
-                    let (count, time_us) = (rng.random_range(1..9), n * 1000 - rng.random_range(0..5000));
+                    let count = rng.random_range(1..9);
+                    let time_us = n * 1000 - rng.random_range(0..5000);
                     let batch = vec![n as u8; rng.random_range(1..50)];
                     let mark = tx.store().mark();
                     let base = append(&mut tx, (topic, part), count, time_us, &batch).unwrap();

@@ -171,7 +171,8 @@ mod tests {
             let key = (rng.random_range(0..2), rng.random_range(0..2), rng.random_range(0..3));
             let model = models.entry(key).or_default();
             let next = model.sent.last().map_or(i32::MAX - 50, |batch| batch.1.wrapping_add(1) & i32::MAX);
-            let (mut sequence, mut count) = (next, rng.random_range(1..20));
+            let mut sequence = next;
+            let mut count = rng.random_range(1..20);
             let mut epoch = model.epoch;
             match rng.random_range(0..10) {
                 0 => sequence = rng.random_range(0..=i32::MAX),

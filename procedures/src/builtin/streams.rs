@@ -80,7 +80,8 @@ impl<'a> StreamPage<'a> {
     pub fn read(tables: Tables<'a>) -> Result<StreamPage<'a>, CodecError> {
         let mut tables = tables.iter();
         let mut next = || tables.next().expect("@StreamRead returns two tables");
-        let (bounds, rows) = (next()?, next()?);
+        let bounds = next()?;
+        let rows = next()?;
         let mut bounds = bounds.rows().next().expect("the bounds table has one row")?;
         let (first_offset, next_offset) = take_bounds(&mut bounds)?;
         Ok(StreamPage { first_offset, next_offset, rows })
@@ -282,9 +283,9 @@ mod tests {
         let Code::Single(code) = &procedure.code else { panic!("expected a single-partition procedure") };
         let mut bytes = Vec::new();
         let mut writer = ParamWriter::new(&mut bytes);
-        parameters.iter().for_each(|value| {
+        for value in parameters.iter() {
             writer.put_value(value);
-        });
+        }
         writer.finish();
         let mut out = Vec::new();
         code(&mut Tx::new(store, &[], 1, 1), &bytes, &mut Results::new(&mut out))?;

@@ -31,7 +31,8 @@ fn key_of(task: &str) -> String {
 }
 
 fn begin(tx: &mut Tx<'_>, call: TaskTimeBegin) -> Result<i64, Abort> {
-    let (key, now_us) = (key_of(&call.task), tx.now_us());
+    let key = key_of(&call.task);
+    let now_us = tx.now_us();
     if let Some(since_us) = tx.read().tollgate_runs().get(&key).map(|run| run.period_start()) {
         return Ok(since_us);
     }

@@ -119,14 +119,17 @@ fn convert(raw: &RawParam<'_>, to: SqlType) -> Result<Datum, ValueError> {
 impl Body {
     /// Decodes the arguments into their variables. Returns a bit for each parameter that takes its default.
     pub(super) fn bind(&self, bytes: &[u8], variables: &mut Variables<'_>) -> Result<u128, Abort> {
-        let (signature, is_text) = (&self.program.signature, is_text_call(bytes));
-        let (mut reader, mut omitted) = (ParamReader::new(bytes).map_err(ParameterError::from)?, 0);
+        let signature = &self.program.signature;
+        let is_text = is_text_call(bytes);
+        let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
+        let mut omitted = 0;
         let given = reader.total().saturating_sub(is_text.into());
         let wrong_count = || ParameterError::count(&self.name, signature.inputs().count(), given).into();
         for (parameter, slot) in
             signature.parameters.iter().zip(0..).filter(|(it, _)| it.mode != ParameterMode::Out)
         {
-            let (position, to) = (reader.position(), parameter.sql_type);
+            let position = reader.position();
+            let to = parameter.sql_type;
             if let Some(number) = crate::sql::take_integer(&mut reader, to) {
                 variables.set(slot, Datum::Integer(number))?;
                 continue;

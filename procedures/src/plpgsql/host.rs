@@ -57,14 +57,17 @@ impl Body {
         let watch = &mut context.watch();
         let environment = &mut context.environment(&[], watch);
         let variables = &mut Variables::new(self.program.slots, environment);
-        let (omitted, reply) = (self.bind(arguments, variables)?, Reply::new(is_text_call(arguments)));
+        let omitted = self.bind(arguments, variables)?;
+        let reply = Reply::new(is_text_call(arguments));
         let mut call =
             Call { body: self, tx, results, reply, policy_calls: 0, on_success: Vec::new(), abort: None };
         if let Err(mut exception) = self.program.run(variables, omitted, &mut call) {
             exception.notices = call.reply.notices;
             return Err(call.abort.unwrap_or(Abort::Exception(exception)));
         }
-        call.on_success.into_iter().for_each(|update| update());
+        for update in call.on_success {
+            update();
+        }
         call.reply.finish(call.results);
         Ok(())
     }
@@ -101,7 +104,8 @@ impl Host for Call<'_, '_, '_> {
             }
             Transaction::Multi(tx) => {
                 tx.checkpoint().check_canceled();
-                let (ring, held) = (tx.ring(), tx.held());
+                let ring = tx.ring();
+                let held = tx.held();
                 match variables.key_scopes(prepared, ring).fold(PartitionScope::Any, PartitionScope::and) {
                     PartitionScope::One(id) if held.contains(id) || held.len() < HELD_PARTITIONS_MAX => {
                         variables.run(
@@ -128,7 +132,8 @@ impl Host for Call<'_, '_, '_> {
             let message = format!("a procedure can make at most {POLICY_CALLS_MAX} policy calls");
             return Err(Exception::new(Cause::Fatal, "54000", message));
         }
-        let (callee, mut values) = (&self.body.callees[routine], Vec::with_capacity(arguments.len()));
+        let callee = &self.body.callees[routine];
+        let mut values = Vec::with_capacity(arguments.len());
         for (parameter, argument) in callee.parameters().iter().zip(arguments) {
             // The smallest value of a type would otherwise be encoded as NULL.
             let value = tollgate_schema::value::convert(
@@ -165,7 +170,8 @@ impl Host for Call<'_, '_, '_> {
     }
 
     fn savepoint(&mut self) -> Result<Self::Savepoint> {
-        let (mut marks, mut decision) = (SmallVec::new(), Decision::default());
+        let mut marks = SmallVec::new();
+        let mut decision = Decision::default();
         if let (Transaction::Multi(tx), false) = (&mut self.tx, self.body.callees.is_empty()) {
             // A policy call delivers the pending changes to entity copies. Those of earlier writes would be
             // lost if that delivery were rolled back.

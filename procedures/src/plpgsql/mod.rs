@@ -48,7 +48,8 @@ pub(crate) fn compile(
     resolver: Resolver<'_>,
     budget: &PlanBudget,
 ) -> Result<Procedure, SqlError> {
-    let (name, mut callees) = (&declaration.name, Vec::new());
+    let name = &declaration.name;
+    let mut callees = Vec::new();
     let resolver = &mut |name: &str| {
         let callee = resolver(name)?;
         let routine = routine(callees.len(), &*callee);
@@ -57,8 +58,8 @@ pub(crate) fn compile(
     };
     let program = tollgate_plpgsql::compile(name, source, catalog, resolver, budget)?;
     let kind = kind(declaration, &program, !callees.is_empty(), catalog)?;
-    let (signature, read_only) =
-        (program.signature.clone(), program.written_tables.is_empty() && callees.is_empty());
+    let signature = program.signature.clone();
+    let read_only = program.written_tables.is_empty() && callees.is_empty();
     let parameters = signature.inputs().map(|input| Parameter {
         name: input.name.clone(),
         column_type: input.sql_type.column_type(),
@@ -75,13 +76,16 @@ pub(crate) fn compile(
         _ => Code::Single(Box::new(move |tx, bytes, out| body.run(Transaction::Single(tx), bytes, out))),
     };
     let mut procedure = Procedure::new(name, parameters.collect(), kind, code);
-    (procedure.signature, procedure.read_only) = (Some(Arc::new(signature)), read_only);
+    procedure.signature = Some(Arc::new(signature));
+    procedure.read_only = read_only;
     let Some(clause) = declaration.partition.as_ref().filter(|_| kind == Kind::Multi) else {
         return Ok(procedure);
     };
-    let (position, key_type) = (clause.parameter, procedure.parameters[clause.parameter].column_type);
+    let position = clause.parameter;
+    let key_type = procedure.parameters[clause.parameter].column_type;
     Ok(procedure.with_footprint(move |ring, bytes| {
-        let (mut reader, mut footprint) = (ParamReader::new(bytes).ok()?, Footprint::default());
+        let mut reader = ParamReader::new(bytes).ok()?;
+        let mut footprint = Footprint::default();
         let key = std::iter::from_fn(|| reader.next_param().ok()?).nth(position)?;
         footprint.add(ring, &value_of(&key, key_type).ok()?);
         Some(footprint)

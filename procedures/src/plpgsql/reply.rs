@@ -97,7 +97,8 @@ impl Reply {
         }
         // The front end decodes a text reply, so count the values that it will hold.
         self.table_bytes += if self.is_text { size_of_val(cells) } else { 0 };
-        let (mut outcome, used) = (Ok(()), self.table_bytes + self.status_text.len());
+        let mut outcome = Ok(());
+        let used = self.table_bytes + self.status_text.len();
         let fits = |bytes| if used + bytes <= RESULT_BYTES_MAX { Ok(()) } else { Err(result_too_large()) };
         results.table(if self.is_text { &shape.text_header } else { &shape.header }, |table| {
             outcome = cells.chunks(shape.columns.len()).try_for_each(|row| {
@@ -162,9 +163,11 @@ pub fn decode_reply(response: &Response<'_>) -> Result<(Vec<ResultSet>, Vec<Diag
         SqlError::coded("XX000", format!("malformed procedure result: {error}"))
     }
     let status_text = response.app_status_text.unwrap_or_default();
-    let (mut types, mut sets) = (response::typed_columns(status_text), Vec::new());
+    let mut types = response::typed_columns(status_text);
+    let mut sets = Vec::new();
     for table in response.tables.iter() {
-        let (table, mut set) = (table.map_err(malformed)?, ResultSet::default());
+        let table = table.map_err(malformed)?;
+        let mut set = ResultSet::default();
         for (name, _) in table.columns() {
             let (type_name, ..) = types.next().ok_or_else(|| malformed("a column has no type"))?;
             set.columns.push(Column::new(name, postgres::parse_type(type_name)?.0));

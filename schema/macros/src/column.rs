@@ -112,7 +112,8 @@ impl Column<'_> {
     /// Generates a statement that stores `value` in the array `fixed`. The column must be fixed-width.
     pub(crate) fn write(&self, fixed: &TokenStream, value: &TokenStream) -> TokenStream {
         let Slot::Fixed { offset } = self.slot else { unreachable!("expected a fixed-width column") };
-        let (offset, value) = (offset as usize, self.stored(value));
+        let offset = offset as usize;
+        let value = self.stored(value);
         if self.def.nullable {
             quote!(__schema::typed::store_nullable(#fixed, #offset, #value);)
         } else {
@@ -127,7 +128,8 @@ impl Column<'_> {
         if self.def.nullable || self.is_boolean() {
             return TokenStream::new();
         }
-        let (offset, position) = (offset as usize, self.position as u16);
+        let offset = offset as usize;
+        let position = self.position as u16;
         let value_type = self.value_type(&TokenStream::new());
         quote!(__schema::typed::null_check::<#value_type, _>(#fixed, #offset, #table, #position)?;)
     }

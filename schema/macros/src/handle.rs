@@ -9,7 +9,8 @@ use crate::{column::Column, row::Table};
 impl Table<'_> {
     /// Generates both handle types and their methods.
     pub(crate) fn handles(&self) -> TokenStream {
-        let (rows, table) = (&self.rows, &self.table);
+        let rows = &self.rows;
+        let table = &self.table;
         let reads = self.reads();
         let (signatures, calls): (Vec<_>, Vec<_>) =
             reads.iter().map(|read| (&read.signature, &read.call)).unzip();
@@ -115,7 +116,8 @@ impl Table<'_> {
     }
 
     fn history(&self, key: &Column<'_>) -> Method {
-        let (row_ref, name) = (&self.row_ref, &key.name);
+        let row_ref = &self.row_ref;
+        let name = &key.name;
         let parameters = parameters(&[key]);
         let body = if key.def.column_type.is_integer() {
             quote!(self.store.history(self.id, i64::from(#name)).map(#row_ref::from))
@@ -180,11 +182,14 @@ impl Table<'_> {
     fn writes(&self) -> TokenStream {
         match &self.def.kind {
             TableKind::Table(TableOrganization::Keyed) => {
-                let (insert, upsert, update) = (self.insert(), self.upsert(), self.update());
+                let insert = self.insert();
+                let upsert = self.upsert();
+                let update = self.update();
                 quote!(#insert #upsert #update)
             }
             TableKind::Table(_) => {
-                let (insert, delete) = (self.insert(), self.delete_equal());
+                let insert = self.insert();
+                let delete = self.delete_equal();
                 quote!(#insert #delete)
             }
             TableKind::Stream { .. } => self.append(),
@@ -198,7 +203,8 @@ impl Table<'_> {
     }
 
     fn insert(&self) -> TokenStream {
-        let (row, write_now) = (self.row_argument(), self.write_now());
+        let row = self.row_argument();
+        let write_now = self.write_now();
         quote! {
             /// Inserts a row.
             #[inline]
@@ -210,7 +216,9 @@ impl Table<'_> {
     }
 
     fn append(&self) -> TokenStream {
-        let (row, image, write_now) = (self.row_argument(), self.image(), self.write_now());
+        let row = self.row_argument();
+        let image = self.image();
+        let write_now = self.write_now();
         quote! {
             /// Appends a row to the stream and returns its offset.
             #[inline]
@@ -241,7 +249,9 @@ impl Table<'_> {
     }
 
     fn upsert(&self) -> TokenStream {
-        let (row, rows, write_now) = (self.row_argument(), &self.rows, self.write_now());
+        let row = self.row_argument();
+        let rows = &self.rows;
+        let write_now = self.write_now();
         let arguments = self.key().into_iter().map(|column| &column.name).collect::<Vec<_>>();
         quote! {
             /// Inserts a row, or replaces the row with the same primary key. Returns `true` if it inserted.
@@ -265,7 +275,8 @@ impl Table<'_> {
 
     /// Generates `update`, `update_at` and `delete`.
     fn update(&self) -> TokenStream {
-        let (row_mut, rows) = (&self.row_mut, &self.rows);
+        let row_mut = &self.row_mut;
+        let rows = &self.rows;
         let key = self.key();
         let parameters = parameters(&key);
         let arguments: Vec<_> = key.iter().map(|column| &column.name).collect();
@@ -353,7 +364,8 @@ fn encode_key(columns: &[&Column<'_>]) -> TokenStream {
 /// Generates a `name: type,` parameter for each column.
 fn parameters(columns: &[&Column<'_>]) -> TokenStream {
     let parameters = columns.iter().map(|column| {
-        let (name, value_type) = (&column.name, column.field_type(&TokenStream::new()));
+        let name = &column.name;
+        let value_type = column.field_type(&TokenStream::new());
         quote!(#name: #value_type,)
     });
     quote!(#(#parameters)*)

@@ -51,10 +51,12 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
     let Input { library, attributes, visibility, name, .. } = input;
     let table_count = tables.len() as u16;
     let types = tables.iter().map(|table| {
-        let (rows, handles) = (table.row_types(), table.handles());
+        let rows = table.row_types();
+        let handles = table.handles();
         quote!(#rows #handles)
     });
-    let (tables_trait, read_tables) = (tables_trait(tables), read_tables(tables));
+    let tables_trait = tables_trait(tables);
+    let read_tables = read_tables(tables);
     quote! {
         #(#attributes)*
         #[allow(dead_code, unreachable_pub, clippy::all)]
@@ -77,7 +79,9 @@ fn module(input: &Input, ddl: &TokenStream, tables: &[Table<'_>]) -> TokenStream
 
 fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
     let methods = tables.iter().map(|table| {
-        let (method, handle, id) = (&table.method, &table.table, table.id);
+        let method = &table.method;
+        let handle = &table.table;
+        let id = table.id;
         let doc = format!("Returns a read-write handle to `{}`.", table.def.name);
         quote! {
             #[doc = #doc]
@@ -106,7 +110,9 @@ fn tables_trait(tables: &[Table<'_>]) -> TokenStream {
 
 fn read_tables(tables: &[Table<'_>]) -> TokenStream {
     let methods = tables.iter().filter(|table| !table.def.is_stream()).map(|table| {
-        let (method, handle, id) = (&table.method, &table.rows, table.id);
+        let method = &table.method;
+        let handle = &table.rows;
+        let id = table.id;
         let doc = format!("Returns a read-only handle to `{}`.", table.def.name);
         quote! {
             #[doc = #doc]

@@ -67,7 +67,10 @@ pub(crate) fn check(tables: &[Table<'_>], ddl: &str) -> Result<(), DdlError> {
 fn check_columns(table: &Table<'_>, ddl: &str) -> Result<(), DdlError> {
     let mut methods: BTreeMap<String, &Column<'_>> = BTreeMap::new();
     let clash = |column: &Column<'_>, other: &Column<'_>| {
-        let (table, name, other, method) = (&table.def.name, &column.def.name, &other.def.name, &column.name);
+        let table = &table.def.name;
+        let name = &column.def.name;
+        let other = &other.def.name;
+        let method = &column.name;
         let message = format!(
             "columns {other} and {name} of {table} both generate the method `{method}`; rename {name}"
         );

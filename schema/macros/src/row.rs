@@ -74,7 +74,8 @@ impl<'a> Table<'a> {
 
     /// Generates the writable row type as it appears in a parameter list.
     pub(crate) fn row_argument(&self) -> TokenStream {
-        let (row, lifetime) = (&self.row, self.strings_lifetime(&quote!('_)));
+        let row = &self.row;
+        let lifetime = self.strings_lifetime(&quote!('_));
         quote!(#row #lifetime)
     }
 
@@ -91,14 +92,17 @@ impl<'a> Table<'a> {
     }
 
     fn row_ref_type(&self) -> TokenStream {
-        let (row_ref, width) = (&self.row_ref, self.def.layout.fixed_width);
+        let row_ref = &self.row_ref;
+        let width = self.def.layout.fixed_width;
         let doc = format!("A row of `{}`.", self.def.name);
         let lifetime = quote!('a);
         let fixed = quote!(self.fixed);
         let row = quote!(__schema::row::RowRef { fixed: &[], tail: self.tail });
         let getters = self.columns.iter().map(|column| {
-            let (name, doc) = (&column.name, column.doc());
-            let (value_type, read) = (column.field_type(&lifetime), column.read(&fixed, &row));
+            let name = &column.name;
+            let doc = column.doc();
+            let value_type = column.field_type(&lifetime);
+            let read = column.read(&fixed, &row);
             quote! {
                 #[doc = #doc]
                 #[inline(always)]
@@ -108,7 +112,8 @@ impl<'a> Table<'a> {
             }
         });
         let fields = self.columns.iter().map(|column| {
-            let (name, text) = (&column.name, column.name.to_string());
+            let name = &column.name;
+            let text = column.name.to_string();
             quote!(.field(#text, &self.#name()))
         });
         let text = row_ref.to_string();
@@ -154,12 +159,14 @@ impl<'a> Table<'a> {
         let row_ref = &self.row_ref;
         let visible = &self.columns[..self.def.visible().len()];
         let columns = visible.iter().map(|column| {
-            let (name, column_type) = (&column.def.name, type_expression(column.def.column_type));
+            let name = &column.def.name;
+            let column_type = type_expression(column.def.column_type);
             quote!((#name, #column_type))
         });
         let cells = visible.iter().map(|column| match (column.slot, column.def.column_type.fixed_width()) {
             (Slot::Fixed { offset }, Some(width)) => {
-                let (start, end) = (offset as usize, offset as usize + width);
+                let start = offset as usize;
+                let end = offset as usize + width;
                 quote!(row.put_fixed(&self.fixed[#start..#end]);)
             }
             _ => {
@@ -179,19 +186,25 @@ impl<'a> Table<'a> {
     }
 
     fn row_type(&self) -> TokenStream {
-        let (row, id) = (&self.row, self.id);
+        let row = &self.row;
+        let id = self.id;
         let doc = format!("A row to be written to `{}`.", self.def.name);
-        let (named, unnamed) = (self.strings_lifetime(&quote!('a)), self.strings_lifetime(&quote!('_)));
+        let named = self.strings_lifetime(&quote!('a));
+        let unnamed = self.strings_lifetime(&quote!('_));
         let lifetime = quote!('a);
         let fields = self.columns.iter().map(|column| {
-            let (name, doc, field_type) = (&column.name, column.doc(), column.field_type(&lifetime));
+            let name = &column.name;
+            let doc = column.doc();
+            let field_type = column.field_type(&lifetime);
             quote!(#[doc = #doc] pub #name: #field_type)
         });
         let defaults = self.columns.iter().map(|column| {
-            let (name, default) = (&column.name, column.default());
+            let name = &column.name;
+            let default = column.default();
             quote!(#name: #default)
         });
-        let (encode, at) = (self.encode(), self.at());
+        let encode = self.encode();
+        let at = self.at();
         quote! {
             #[doc = #doc]
             #[derive(Clone, Copy, Debug, PartialEq)]
@@ -223,7 +236,8 @@ impl<'a> Table<'a> {
         if !self.has_default_now() {
             return TokenStream::new();
         }
-        let (row, unnamed) = (&self.row, self.strings_lifetime(&quote!('_)));
+        let row = &self.row;
+        let unnamed = self.strings_lifetime(&quote!('_));
         let assignments = self.columns.iter().map(Column::write_now);
         quote! {
             impl #row #unnamed {
@@ -250,9 +264,11 @@ impl<'a> Table<'a> {
 
     /// Generates the `image` method, which encodes a row in the storage format.
     fn encode(&self) -> TokenStream {
-        let (row, width) = (&self.row, self.def.layout.fixed_width);
+        let row = &self.row;
+        let width = self.def.layout.fixed_width;
         let unnamed = self.strings_lifetime(&quote!('_));
-        let (fixed, table) = (quote!(&mut fixed), quote!(table));
+        let fixed = quote!(&mut fixed);
+        let table = quote!(table);
         let fixed_columns = self.columns.iter().filter(|column| !column.is_in_tail());
         let writes = fixed_columns.map(|column| {
             let name = &column.name;
@@ -272,7 +288,8 @@ impl<'a> Table<'a> {
             };
             quote!(#check tail.push(#bytes);)
         });
-        let (image, id) = (self.image(), self.id);
+        let image = self.image();
+        let id = self.id;
         let (tail, encoded) = if self.has_strings() {
             (
                 quote!(let mut tail = __schema::typed::Tail::new();),
@@ -310,16 +327,19 @@ impl<'a> Table<'a> {
 
     /// Generates the `Mut` type, which has a setter for every column outside the primary key.
     fn row_mut_type(&self) -> TokenStream {
-        let (row_mut, width, strings) =
-            (&self.row_mut, self.def.layout.fixed_width, self.def.layout.tail_columns);
+        let row_mut = &self.row_mut;
+        let width = self.def.layout.fixed_width;
+        let strings = self.def.layout.tail_columns;
         let doc = format!("A row of `{}` being updated.", self.def.name);
-        let (named, unnamed) = (self.strings_lifetime(&quote!('s)), self.strings_lifetime(&quote!('_)));
+        let named = self.strings_lifetime(&quote!('s));
+        let unnamed = self.strings_lifetime(&quote!('_));
         let changes = self.has_strings().then(|| quote!(changes: [__schema::typed::Change<'s>; #strings],));
         let no_changes =
             self.has_strings().then(|| quote!(changes: [__schema::typed::Change::Keep; #strings],));
         let fixed_columns = self.columns.iter().filter(|column| !column.is_in_tail());
         let getters = fixed_columns.map(|column| {
-            let (name, doc) = (&column.name, column.doc());
+            let name = &column.name;
+            let doc = column.doc();
             let read = column.read(&quote!(&self.fixed), &TokenStream::new());
             let field_type = column.field_type(&TokenStream::new());
             quote! {
@@ -373,12 +393,14 @@ impl<'a> Table<'a> {
 }
 
 fn setter(column: &Column<'_>) -> TokenStream {
-    let (set, doc) = (names::setter(&column.def.name), column.doc());
+    let set = names::setter(&column.def.name);
+    let doc = column.doc();
     let value_type = column.field_type(&quote!('s));
     let body = match column.slot {
         Slot::Fixed { .. } => column.write(&quote!(&mut self.fixed), &quote!(value)),
         Slot::Tail { ordinal } => {
-            let (ordinal, bytes) = (ordinal as usize, column.bytes(&quote!(value)));
+            let ordinal = ordinal as usize;
+            let bytes = column.bytes(&quote!(value));
             quote!(self.changes[#ordinal] = __schema::typed::Change::Set(#bytes);)
         }
     };

@@ -152,7 +152,8 @@ fn ungrouped_view_has_one_row() {
 
 #[test]
 fn booleans_and_uuids() {
-    let (mut tx, id) = (transaction(), "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11");
+    let mut tx = transaction();
+    let id = "a0eebc99-9c0b-4ef8-bb6d-6bb9bd380a11";
     tx.flags().insert(mine::Flags { id, ..Default::default() }).unwrap();
     assert_eq!(tx.flags().get(id, true).unwrap().seen(), None);
     tx.flags().update(id, true, |row| row.set_seen(Some(false))).unwrap();

@@ -53,7 +53,8 @@ fn tap(tx: &mut Transaction, card_id: i32, station_id: i16, at_us: i64) -> Resul
         tables.card_events().history(card_id).take_while(|tap| tap.date_time() > at_us - 1_000).count();
     let fare = i32::from(station.fare());
     if card.balance() < fare || taps > 0 {
-        let (name, station) = (card.name().map(str::to_owned), station.name().map(str::to_owned));
+        let name = card.name().map(str::to_owned);
+        let station = station.name().map(str::to_owned);
         tx.card_alert_export().append(CardAlertExport {
             card_id,
             export_time: at_us,

@@ -158,7 +158,8 @@ impl<'a> ParamReader<'a> {
 
     #[inline(always)]
     fn advance_to(&mut self, rest: Cursor<'a>) {
-        (self.cursor, self.position) = (rest, self.position + 1);
+        self.cursor = rest;
+        self.position = self.position + 1;
     }
 
     #[inline(always)]
@@ -362,7 +363,9 @@ impl<'a> ParamWriter<'a> {
     pub fn put_i64_array(&mut self, values: &[i64]) -> &mut Self {
         self.put(code::ARRAY, [code::BIGINT as u8]);
         self.out.extend_from_slice(&count16(values.len()));
-        values.iter().for_each(|v| self.out.extend_from_slice(&v.to_be_bytes()));
+        for v in values.iter() {
+            self.out.extend_from_slice(&v.to_be_bytes());
+        }
         self
     }
 
@@ -374,7 +377,9 @@ impl<'a> ParamWriter<'a> {
     pub fn put_str_array(&mut self, values: &[Option<&str>]) -> &mut Self {
         self.put(code::ARRAY, [code::STRING as u8]);
         self.out.extend_from_slice(&count16(values.len()));
-        values.iter().for_each(|v| value::put_str(self.out, *v));
+        for v in values.iter() {
+            value::put_str(self.out, *v);
+        }
         self
     }
 

@@ -44,7 +44,9 @@ impl TableHeader {
         bytes.push(STATUS_NOT_SET as u8);
         bytes.extend_from_slice(&count.to_be_bytes());
         bytes.extend(columns.iter().map(|(_, t)| code::of(*t) as u8));
-        columns.iter().for_each(|(name, _)| value::put_bytes(&mut bytes, name.as_bytes()));
+        for (name, _) in columns.iter() {
+            value::put_bytes(&mut bytes, name.as_bytes());
+        }
         let length = i32::try_from(bytes.len() - 4).expect("header length fits in an int32");
         bytes[..4].copy_from_slice(&length.to_be_bytes());
         TableHeader { bytes, columns: columns.len() }
@@ -334,7 +336,9 @@ impl<'a> TableReader<'a> {
 
     /// Iterates over the rows, stopping after the first error. Trailing bytes produce a final error.
     pub fn rows(&self) -> impl Iterator<Item = Result<RowReader<'a>, CodecError>> + use<'a> {
-        let (types, mut cursor, mut left) = (self.types, self.rows, self.row_count);
+        let types = self.types;
+        let mut cursor = self.rows;
+        let mut left = self.row_count;
         let mut ended = false;
         std::iter::from_fn(move || {
             if ended {
@@ -470,9 +474,9 @@ pub(crate) mod tests {
         let mut table = TableWriter::new(&mut out, &header);
         for row in [&values, &nulls] {
             table.row(|r| {
-                row.iter().for_each(|v| {
+                for v in row.iter() {
                     r.put_value(v);
-                });
+                }
             });
         }
         table.finish();

@@ -19,7 +19,8 @@ use crate::catalog::{Catalog, TableDef, TableKind, TopicDef};
 /// Fails if the text is not valid DDL or refers to an unknown object.
 pub fn difference<'a>(catalog: &Catalog, text: impl Into<Input<'a>>) -> Result<Option<String>, DdlError> {
     use Statement::{CreateIndex, CreateQueryView, CreateTable, CreateView};
-    let (builder, text) = (Builder::new(catalog.clone()), text.into());
+    let builder = Builder::new(catalog.clone());
+    let text = text.into();
     for statement in &read::script(text, false)?.0 {
         // In PostgreSQL, it is an error to create an object again, even with the same definition.
         let remedy = match statement {
@@ -94,8 +95,8 @@ fn diff_statement(
             match procedures.find(|existing| existing.name.eq_ignore_ascii_case(&declared.name)) {
                 Some(existing) if *existing == declared => None,
                 Some(existing) => {
-                    let (existing, declared) =
-                        (procedure_text(catalog, existing), procedure_text(catalog, &declared));
+                    let existing = procedure_text(catalog, existing);
+                    let declared = procedure_text(catalog, &declared);
                     Some(first_difference(&format!("procedure {}", create.name.text), &existing, &declared))
                 }
                 None => Some(missing("procedure", &declared.name)),
@@ -205,7 +206,8 @@ fn diff_topic(catalog: &Catalog, declared: &TopicDef) -> Option<String> {
     match catalog.topic(&declared.name) {
         Some(existing) if existing == declared => None,
         Some(existing) => {
-            let (existing, declared_text) = (topic_text(catalog, existing), topic_text(catalog, declared));
+            let existing = topic_text(catalog, existing);
+            let declared_text = topic_text(catalog, declared);
             Some(first_difference(&format!("topic {}", declared.name), &existing, &declared_text))
         }
         None => Some(missing("topic", &declared.name)),
@@ -234,7 +236,8 @@ fn partitioning(table: &TableDef) -> String {
 
 /// Describes the first difference between two canonical statements.
 fn first_difference(object: &str, existing: &str, declared: &str) -> String {
-    let (existing, declared) = (parts(existing), parts(declared));
+    let existing = parts(existing);
+    let declared = parts(declared);
     let at = existing.iter().zip(&declared).take_while(|(existing, declared)| existing == declared).count();
     match (existing.get(at), declared.get(at)) {
         (Some(existing), Some(declared)) => {
@@ -253,7 +256,9 @@ fn first_difference(object: &str, existing: &str, declared: &str) -> String {
 /// Splits a statement into its list items and the text before and after the list.
 fn parts(statement: &str) -> Vec<&str> {
     // In canonical DDL, a space precedes the parenthesis of a list, but not that of a function call.
-    let (mut depth, mut in_list, mut before) = (0, false, ' ');
+    let mut depth = 0;
+    let mut in_list = false;
+    let mut before = ' ';
     let parts = statement.split(|c: char| {
         let begins_list = !in_list && depth == 0 && before == ' ';
         before = c;

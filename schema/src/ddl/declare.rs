@@ -54,7 +54,8 @@ pub fn declare_except(
     known: &Declarations,
     superseded: &BTreeSet<String>,
 ) -> Result<Catalog, DdlError> {
-    let (new, present) = (declarations(declared), declarations(catalog));
+    let new = declarations(declared);
+    let present = declarations(catalog);
     let is_table = |key: &str| {
         catalog
             .tables
@@ -148,7 +149,8 @@ fn ineffective_tiering(catalog: &Catalog) -> impl Iterator<Item = String> {
 /// Warns about new or shortened TTLs, because a mistyped TTL deletes rows irreversibly.
 fn shorter_ttls(before: &Catalog, after: &Catalog) -> impl Iterator<Item = String> {
     after.tables.iter().filter(|table| !table.is_internal()).filter_map(|table| {
-        let (earlier, ttl) = (before.table(before.find(&table.name)?), table.ttl.as_ref()?);
+        let earlier = before.table(before.find(&table.name)?);
+        let ttl = table.ttl.as_ref()?;
         let is_shorter = earlier.ttl.as_ref().is_none_or(|earlier| ttl.period_us < earlier.period_us);
         is_shorter.then(|| {
             format!(
@@ -166,7 +168,9 @@ fn moved_columns(before: &Catalog, after: &Catalog) -> impl Iterator<Item = Stri
         let earlier = before.table(before.find(&table.name)?);
         let mut pairs = earlier.visible().iter().zip(table.visible()).zip(1..);
         let ((old, new), number) = pairs.find(|((old, new), _)| old.name != new.name)?;
-        let (name, new, old) = (&table.name, &new.name, &old.name);
+        let name = &table.name;
+        let new = &new.name;
+        let old = &old.name;
         // Renaming a column in a declaration does not move its values, and omitting a column does not delete
         // them. Users may expect otherwise, so explain what happened.
         let detail = match (earlier.column(new), table.column(old)) {

@@ -21,7 +21,8 @@ pub struct Migration {
 /// dropped along with their data.
 pub fn migration(present: &Catalog, wanted: &Catalog, may_drop: bool) -> Migration {
     let mut plan = Plan { present, wanted, may_drop, migration: Migration::default() };
-    let (before, after) = (non_table_objects(present).concat(), non_table_objects(wanted).concat());
+    let before = non_table_objects(present).concat();
+    let after = non_table_objects(wanted).concat();
     let is_same_ddl = |left: &str, right: &str| left.split_whitespace().eq(right.split_whitespace());
     let mut to_create = Vec::new();
     for (key, text) in before.iter().rev().filter(|(key, _)| !key.starts_with("pack ")) {
@@ -125,7 +126,8 @@ impl Plan<'_> {
     }
 
     fn alter(&mut self, old: &TableDef, new: &TableDef) {
-        let (indexes, keys) = ([old, new].map(index_texts), [old, new].map(constraint_texts));
+        let indexes = [old, new].map(index_texts);
+        let keys = [old, new].map(constraint_texts);
         let alter = format!("ALTER TABLE {}", new.name);
         for ([before, after], kind) in [(&indexes, "index"), (&keys, "constraint")] {
             for (name, _) in before.iter().filter(|existing| !after.contains(existing)) {
@@ -134,9 +136,10 @@ impl Plan<'_> {
                 } else {
                     format!("{alter} DROP CONSTRAINT {name}")
                 };
-                match after.iter().any(|(existing, _)| existing == name) {
-                    true => self.push(statement),
-                    false => self.drop(format!("{kind} {name}"), statement),
+                if after.iter().any(|(existing, _)| existing == name) {
+                    self.push(statement)
+                } else {
+                    self.drop(format!("{kind} {name}"), statement)
                 }
             }
         }

@@ -121,7 +121,8 @@ pub fn errors(catalog: &Catalog, text: &str) -> Vec<DdlError> {
         Err(error) => return vec![error],
     };
     let mut builder = check::Builder::new(catalog.clone());
-    let (mut errors, mut invalid) = (Vec::new(), std::collections::BTreeSet::new());
+    let mut errors = Vec::new();
+    let mut invalid = std::collections::BTreeSet::new();
     for read::recovery::Attempt { words, result } in attempts {
         match result {
             Err(syntax_errors) => errors.extend(syntax_errors),

@@ -204,7 +204,8 @@ pub(super) fn ttl_text(table: &TableDef) -> Option<String> {
     // The unit matters only for integer columns. For a TIMESTAMP column, use seconds.
     let (seconds, unit) =
         UNITS.into_iter().find(|(seconds, _)| seconds * 1_000_000 == unit_us).unwrap_or(UNITS[0]);
-    let (period, column) = (period_us / 1_000_000 / seconds, &table.columns[column].name);
+    let period = period_us / 1_000_000 / seconds;
+    let column = &table.columns[column].name;
     Some(format!(
         "USING TTL {period} {unit} ON COLUMN {column} BATCH_SIZE {batch_size} MAX_FREQUENCY {max_frequency}"
     ))

@@ -143,11 +143,10 @@ impl<'a> Tokens<'a> {
         let text = self.normalized_text_from(mark);
         let spelling = |token: Token<'_>| token.text.to_ascii_uppercase();
         let read = self.all[mark..self.mark()].iter().copied();
-        match read.map(spelling).eq(Lexer::new(&text).map(spelling)) {
-            true => Ok(text),
-            false => {
-                Err(DdlErrorKind::Syntax.at(self.all[mark].at, "unexpected `.` next to a number; remove it"))
-            }
+        if read.map(spelling).eq(Lexer::new(&text).map(spelling)) {
+            Ok(text)
+        } else {
+            Err(DdlErrorKind::Syntax.at(self.all[mark].at, "unexpected `.` next to a number; remove it"))
         }
     }
 
@@ -210,7 +209,8 @@ impl<'a> Tokens<'a> {
     /// Parses a dot-separated name, such as a class or property name, preserving its case. Comments between
     /// the parts are dropped, because the name is later rendered as DDL.
     pub(super) fn dotted_name(&mut self, description: &str) -> Result<Name, DdlError> {
-        let (at, mut text) = (self.at(), String::new());
+        let at = self.at();
+        let mut text = String::new();
         loop {
             if !self.peek().is_name() {
                 return Err(self.expected(description));
@@ -273,12 +273,13 @@ pub(super) fn tokenize(text: &str) -> Result<Vec<Token<'_>>, DdlError> {
 pub(super) fn check_name(text: &str) -> Result<(), String> {
     let plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let has_valid_start = text.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_');
-    match has_valid_start && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
-        true => Ok(()),
-        false => Err(format!(
+    if has_valid_start && text.chars().all(plain) && text.len() <= NAME_BYTES_MAX {
+        Ok(())
+    } else {
+        Err(format!(
             "a name must consist of at most {NAME_BYTES_MAX} letters, digits and underscores, and cannot \
              start with a digit"
-        )),
+        ))
     }
 }
 

@@ -56,7 +56,9 @@ fn row_costs(catalog: &Catalog, is_widest: bool) -> Vec<u64> {
         }
         for index in table.expression_indexes.iter().filter_map(|index| index.unique.as_ref()) {
             index.parts.iter().for_each(|part| _ = costs[id].add(part));
-            index.filter.iter().for_each(|filter| costs[id].add_condition(filter));
+            for filter in index.filter.iter() {
+                costs[id].add_condition(filter);
+            }
         }
     }
     costs.into_iter().map(|cost| cost.bytes).collect()
@@ -88,7 +90,9 @@ impl Cost<'_> {
                 if *function == Function::Concat { lengths.sum() } else { lengths.max().unwrap_or(0) }
             }
             Expression::Case { branches, otherwise } => {
-                branches.iter().for_each(|(condition, _)| self.add_condition(condition));
+                for (condition, _) in branches.iter() {
+                    self.add_condition(condition);
+                }
                 let values = branches.iter().map(|(_, value)| value).chain(otherwise.as_deref());
                 values.map(|value| self.add(value)).max().unwrap_or(0)
             }

@@ -58,7 +58,8 @@ impl Condition {
     pub fn holds(&self, row: &RowContext<'_>) -> Result<Option<bool>, ExpressionError> {
         Ok(match self {
             Condition::Compare { op, left, right } => {
-                let (left, right) = (left.value(row)?, right.value(row)?);
+                let left = left.value(row)?;
+                let right = right.value(row)?;
                 let is_known = left != Value::Null && right != Value::Null;
                 is_known.then(|| op.holds(scalar::compare(&left, &right)))
             }

@@ -59,7 +59,8 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
     if time_us == NULL_BIGINT {
         return NULL_BIGINT;
     }
-    let (count, time) = (i128::from(count.max(1)), i128::from(time_us));
+    let count = i128::from(count.max(1));
+    let time = i128::from(time_us);
     let window = match length(unit) {
         Length::Fixed { us, origin_us } => {
             let width = us * count;
@@ -77,11 +78,13 @@ pub fn time_window(unit: TimeUnit, count: u32, time_us: i64, end: bool) -> i64 {
 
 /// Implements `DATEADD`, clamping the day to the length of the target month. Returns `None` on overflow.
 pub fn add_units(unit: TimeUnit, count: i64, time_us: i64) -> Option<i64> {
-    let (count, time) = (i128::from(count), i128::from(time_us));
+    let count = i128::from(count);
+    let time = i128::from(time_us);
     let later = match length(unit) {
         Length::Fixed { us, .. } => time + count * us,
         Length::Months(months) => {
-            let (from, to) = (month_of(time_us), month_of(time_us) + count * months);
+            let from = month_of(time_us);
+            let to = month_of(time_us) + count * months;
             let day = days_before_month(to) + time.div_euclid(DAY_US) - days_before_month(from);
             day.min(days_before_month(to + 1) - 1) * DAY_US + time.rem_euclid(DAY_US)
         }
@@ -108,7 +111,9 @@ mod tests {
 
     #[test]
     fn months_match_reference_calendar() {
-        let (mut year, mut month, mut day) = (1600i64, 1, 1);
+        let mut year = 1600i64;
+        let mut month = 1;
+        let mut day = 1;
         // 1600-01-01 is 135140 days before the epoch.
         for n in -135_140..150_000i64 {
             let months = (year - 1970) * 12 + month - 1;
@@ -121,10 +126,12 @@ mod tests {
             let days = [31, 28 + i64::from(leap), 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
             day += 1;
             if day > days[month as usize - 1] {
-                (month, day) = (month + 1, 1);
+                month = month + 1;
+                day = 1;
             }
             if month > 12 {
-                (year, month) = (year + 1, 1);
+                year = year + 1;
+                month = 1;
             }
         }
     }

@@ -148,7 +148,8 @@ mod tests {
     fn overflow_and_division_by_zero_are_errors() {
         let check =
             |op, left: Value, right: Value, error| assert_eq!(arithmetic(op, &left, &right), Err(error));
-        let (largest, zero) = (Value::BigInt(i64::MAX), Value::TinyInt(0));
+        let largest = Value::BigInt(i64::MAX);
+        let zero = Value::TinyInt(0);
         check(ArithmeticOp::Add, largest.clone(), Value::BigInt(1), ArithmeticError::TooLarge(Type::BigInt));
         check(ArithmeticOp::Remainder, largest.clone(), zero.clone(), ArithmeticError::DividedByZero);
         check(ArithmeticOp::Divide, Value::Float(1.0), zero.clone(), ArithmeticError::DividedByZero);

@@ -87,8 +87,10 @@ impl fmt::Display for Decimal {
             let places = f.precision().map_or(DECIMAL_SCALE, |places| DECIMAL_SCALE.min(places as u32));
             let unit = 10_u128.pow(DECIMAL_SCALE - places);
             let rounded = magnitude / unit + u128::from(magnitude % unit * 2 >= unit);
-            let (one, places) = (10_u128.pow(places), places as usize);
-            let (whole, fraction) = (rounded / one, rounded % one);
+            let one = 10_u128.pow(places);
+            let places = places as usize;
+            let whole = rounded / one;
+            let fraction = rounded % one;
             let digits = if places == 0 { whole.to_string() } else { format!("{whole}.{fraction:0places$}") };
             return f.pad_integral(self.0 >= 0 || rounded == 0, "", &digits);
         }

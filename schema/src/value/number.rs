@@ -84,7 +84,9 @@ mod tests {
         check("12.5e3", Some(12_500));
         check("100E-2", Some(1));
         check("0.5", None);
-        ["", "-", ".", "e5", "0-1"].into_iter().for_each(|text| check(text, None));
+        for text in ["", "-", ".", "e5", "0-1"] {
+            check(text, None);
+        }
         check("9223372036854775808", None);
         check("1e400", None);
         check("1e99999999999", None);

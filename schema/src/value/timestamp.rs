@@ -95,7 +95,9 @@ impl fmt::Display for Display {
         let Date { year, month, day } = date_of(self.0);
         let micros = self.0.rem_euclid(MICROS_PER_DAY);
         let seconds = micros / MICROS_PER_SECOND;
-        let (hour, minute, second) = (seconds / 3600, seconds / 60 % 60, seconds % 60);
+        let hour = seconds / 3600;
+        let minute = seconds / 60 % 60;
+        let second = seconds % 60;
         let fraction = micros % MICROS_PER_SECOND;
         // Every policy response contains a timestamp, and zero-padding with `write!` is slow.
         let mut text = *b"-00-00 00:00:00.000000";

@@ -138,7 +138,9 @@ impl Demo {
         let stop = StopSignal::on_signals()?;
         let is_new = !self.data_dir.exists();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-        replaced.iter().for_each(|line| eprintln!("{line}"));
+        for line in replaced.iter() {
+            eprintln!("{line}");
+        }
         let node = Node::start(self.config(listen), Arc::new(tollgate_metro::registry()))?;
         announce(&node, &self.data_dir, is_new);
         let outcome = self.simulate(&node, &stop);

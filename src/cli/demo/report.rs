@@ -106,7 +106,9 @@ mod tests {
 
     #[test]
     fn json_report_has_documented_fields() {
-        let (entries, exits, trains) = (TapTally::default(), CallTally::default(), CallTally::default());
+        let entries = TapTally::default();
+        let exits = CallTally::default();
+        let trains = CallTally::default();
         let others = vec![("train_events", &trains)];
         let report = Report { seconds: 2.0, entries: &entries, exits: &exits, others };
         let line = report.json();

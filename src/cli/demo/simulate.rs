@@ -265,7 +265,8 @@ impl RidersCommand {
         let tallies = RideTallies::default();
         let riders = Riders::new(cards, self.common.random());
         let result = drive::riders::riders(&self.common.drive(stop)?, self.rate, riders, &tallies);
-        let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
+        let entries = tallies.entries.lock();
+        let exits = tallies.exits.lock();
         let seconds = started.elapsed().as_secs_f64();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
         if self.common.json {

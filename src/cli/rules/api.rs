@@ -173,7 +173,7 @@ pub(in crate::cli) fn table<T>(rows: &[T], columns: &[Column<T>]) -> String {
     let mut columns = columns.to_vec();
     columns.retain(|(_, format)| rows.iter().any(|row| !format(row).is_empty()));
 
-    let mut grid = Grid::new(&Vec::from_iter(columns.iter().map(|(heading, _)| *heading)));
+    let mut grid = Grid::new(&columns.iter().map(|(heading, _)| *heading).collect::<Vec<_>>());
     for row in rows {
         grid.row(columns.iter().map(|(_, format)| format(row)).collect());
     }

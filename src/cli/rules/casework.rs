@@ -347,20 +347,20 @@ fn reviews(page: &ReviewPage) -> String {
 fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
     let mut text: String =
         result.deleted.iter().map(|(table, rows)| format!("{table}: {rows} deleted\n")).collect();
-    text += match text.is_empty() {
-        true => {
-            "NO rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
-        }
-        false => "verified that no matching rows remain in the pack's tables\n",
+    text += if text.is_empty() {
+        "NO rows found in the pack's tables: the entity is already erased, or the key is misspelled\n"
+    } else {
+        "verified that no matching rows remain in the pack's tables\n"
     };
     if result.trimmed_from_streams != 0 {
         text += &format!("trimmed the oldest {} from streams\n", counted(result.trimmed_from_streams, "row"));
     }
     text.extend(result.left_in_streams.iter().map(|(stream, rows)| format!("{stream}: {rows} remaining\n")));
     if !result.left_in_streams.is_empty() {
-        text += match trims_streams {
-            true => "some stream rows are not exported yet, so erase again after the export catches up",
-            false => "use --trim-streams to remove stream rows",
+        text += if trims_streams {
+            "some stream rows are not exported yet, so erase again after the export catches up"
+        } else {
+            "use --trim-streams to remove stream rows"
         };
         text += "; view rows can only be removed by dropping the view\n";
     }
@@ -375,10 +375,9 @@ fn erasure(result: &ErasureResult, trims_streams: bool) -> String {
     text.extend(
         nodes.map(|node| format!("node {node} is unreachable and will rewrite its files when it rejoins\n")),
     );
-    text + match result.are_files_replaced {
-        true => {
-            "the deleted data was purged from the log and snapshots; backups and exports are not affected"
-        }
-        false => "the deleted data remains in the log and snapshots until an erasure without --keep-files",
+    text + if result.are_files_replaced {
+        "the deleted data was purged from the log and snapshots; backups and exports are not affected"
+    } else {
+        "the deleted data remains in the log and snapshots until an erasure without --keep-files"
     }
 }

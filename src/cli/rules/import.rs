@@ -55,7 +55,8 @@ impl Import {
         let is_wanted = |name: &String| name.replace('-', "_") == wanted;
         let (found, others): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|name| is_wanted(&name.join(".")) || name.iter().any(is_wanted));
-        let list = |names: &[[String; 2]]| Vec::from_iter(names.iter().map(|name| name.join("."))).join(", ");
+        let list =
+            |names: &[[String; 2]]| names.iter().map(|name| name.join(".")).collect::<Vec<_>>().join(", ");
         match &found[..] {
             [[pack, policy]] => Ok(path(&["packs", pack, "policies", policy, "import"])),
             [] if others.is_empty() => bail!("unknown policy {wanted}; deploy its pack first"),

@@ -138,7 +138,9 @@ fn check(registry: &Registry, directory: &Path) -> Result<Option<(Registry, Pack
 }
 
 fn test(registry: &Registry, directories: &[PathBuf]) -> Result<ExitCode> {
-    let (mut with_packs, mut packs, mut outcomes) = (None, Vec::new(), Vec::new());
+    let mut with_packs = None;
+    let mut packs = Vec::new();
+    let mut outcomes = Vec::new();
     for directory in directories {
         let Some((checked, pack)) = check(with_packs.as_ref().unwrap_or(registry), directory)? else {
             return Ok(ExitCode::FAILURE);

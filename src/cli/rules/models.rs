@@ -84,7 +84,8 @@ pub(super) fn download(api: &Api, file: &str, hash: &str) -> Result<Vec<u8>> {
     let list: ModelFileList = api.get(&path(&[ENDPOINT]))?;
     let model = list.models.iter().find(|model| model.sha256 == hash);
     let chunks = model.with_context(|| model_store::missing(hash))?.chunks;
-    let (bar, mut bytes) = (progress_bar().with_message(format!("downloading {file}")), Vec::new());
+    let bar = progress_bar().with_message(format!("downloading {file}"));
+    let mut bytes = Vec::new();
     bar.set_length(chunks.into());
     for chunk in bar.wrap_iter(0..chunks) {
         let ModelChunk { data } = api.get(&path(&[ENDPOINT, hash, &chunk.to_string()]))?;

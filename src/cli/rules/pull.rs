@@ -54,8 +54,8 @@ fn read_if_exists(file: &Path) -> Result<Option<Vec<u8>>> {
 
 /// Replaces a file atomically.
 fn replace(directory: &Path, name: &str, bytes: &[u8]) -> Result<()> {
-    let (temporary, file) =
-        (directory.join(format!(".tollgate-{}", std::process::id())), directory.join(name));
+    let temporary = directory.join(format!(".tollgate-{}", std::process::id()));
+    let file = directory.join(name);
     let written = fs::write(&temporary, bytes).and_then(|()| fs::rename(&temporary, &file));
     written.with_context(|| format!("cannot write {}", file.display()))
 }
@@ -106,8 +106,9 @@ pub(super) struct Pull {
 /// directory or to a kind of file that packs do not use.
 fn decode(files: BTreeMap<String, String>) -> Result<(Contents, Vec<String>)> {
     let pack = PackDef { name: String::new(), files: files.into_iter().collect() };
-    let (models, mut contents, mut skipped) =
-        (tollgate_rules::model_files(&pack), Contents::new(), Vec::new());
+    let models = tollgate_rules::model_files(&pack);
+    let mut contents = Contents::new();
+    let mut skipped = Vec::new();
     for (name, text) in &pack.files {
         let is_safe_name =
             !name.starts_with('.') && !name.contains(['/', '\\']) && !name.contains(char::is_control);
@@ -147,7 +148,9 @@ impl Pull {
 
     /// Applies the changes from `base` to `remote` to the directory, and describes them.
     fn update(&self, base: &Contents, remote: &Contents) -> Result<Vec<String>> {
-        let (mut outdated, mut conflicts, mut report) = (Vec::new(), Vec::new(), Vec::new());
+        let mut outdated = Vec::new();
+        let mut conflicts = Vec::new();
+        let mut report = Vec::new();
         for name in base.keys().chain(remote.keys()).map(String::as_str).collect::<BTreeSet<_>>() {
             let local = read_if_exists(&self.directory.join(name))?.map(|bytes| model_store::hash(&bytes));
             let [base, remote] = [base, remote].map(|files| files.get(name).map(|content| &content.hash));

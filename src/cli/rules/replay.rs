@@ -95,7 +95,9 @@ impl Backtest {
         } else {
             self.replay.offline().backtest(self.report.ranking())?
         };
-        result.warnings.iter().for_each(|warning| print_warning(warning));
+        for warning in result.warnings.iter() {
+            print_warning(warning);
+        }
         self.replay.local.api.print(&result, reports::backtest)?;
         self.report.write_html(|| html_report::backtest(&result))?;
         Ok(exit_code(rejected == 0))
@@ -133,7 +135,8 @@ struct ExportSummary {
 
 impl Export {
     pub(super) fn run(self) -> Result<ExitCode> {
-        let (Export { replay, output }, name) = (&self, self.output.display().to_string());
+        let Export { replay, output } = &self;
+        let name = self.output.display().to_string();
         ensure!(
             !replay.files().any(|(_, file)| is_same_file(file, output)),
             "--output must not be an event file"
@@ -143,7 +146,9 @@ impl Export {
         let partial = output.with_added_extension("partial");
         let result = self.write(&partial).inspect_err(|_| drop(fs::remove_file(&partial)))?;
         fs::rename(&partial, output).with_context(|| format!("cannot create {name}"))?;
-        result.warnings.iter().for_each(|warning| print_warning(warning));
+        for warning in result.warnings.iter() {
+            print_warning(warning);
+        }
         replay.local.api.print(&result, |result| {
             let rows = counted(grouped(result.rows), "row");
             format!("{name}: {rows}, {}", counted(result.columns.len(), "column"))

@@ -104,7 +104,8 @@ impl Upload {
 impl Label {
     /// Converts the selected fields of a line to an element of the request's `labels`.
     fn entry(&self, line: &[String]) -> Result<LabelEntry> {
-        let (id, mut fields) = (&line[0], line[1..].iter());
+        let id = &line[0];
+        let mut fields = line[1..].iter();
         let label = self.label.as_ref().or_else(|| fields.next()).filter(|label| !label.is_empty());
         let [time, key] =
             [&self.label_time, &self.key_column].map(|name| name.as_ref().and_then(|_| fields.next()));
@@ -118,7 +119,9 @@ impl Label {
     }
 
     fn run(self) -> Result<ExitCode> {
-        let (Policy { policy, api }, mut labeled, mut unknown) = (&self.policy, 0, Vec::new());
+        let Policy { policy, api } = &self.policy;
+        let mut labeled = 0;
+        let mut unknown = Vec::new();
         ensure!(
             self.labels.is_none() || self.labels != self.ids,
             "--id-column and --label-column name the same column"
@@ -134,7 +137,8 @@ impl Label {
             (None, Some(_)) => Columns::First,
             (None, None) => Columns::IdAndLabel,
         };
-        let (mut warnings, mut ambiguous) = (BTreeSet::new(), 0);
+        let mut warnings = BTreeSet::new();
+        let mut ambiguous = 0;
         send_in_batches(&self.file, &columns, &mut |lines| {
             let labels = lines.iter().map(|line| self.entry(line)).collect::<Result<_>>()?;
             let request = LabelRequest {
@@ -150,7 +154,9 @@ impl Label {
             warnings.extend(result.warnings.iter().map(cell));
             Ok(())
         })?;
-        warnings.iter().for_each(|warning| eprintln!("warning: {warning}"));
+        for warning in warnings.iter() {
+            eprintln!("warning: {warning}");
+        }
         let code =
             api.print(&json!({ "labelled": labeled, "unknown": unknown }), |_| match unknown.len() {
                 0 => format!("{labeled} labeled"),

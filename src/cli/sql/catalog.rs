@@ -126,13 +126,12 @@ pub(super) fn describe(session: &mut Session, name: &str) -> Result<()> {
     let declared =
         ddl::declarations(&catalog).into_iter().find(|(known, _)| known.eq_ignore_ascii_case(&key));
     for line in declared.iter().flat_map(|(_, text)| text.lines()) {
-        match line.starts_with("CREATE TABLE ") {
-            true => ddl::table_clauses(
-                catalog.table(catalog.find(name).expect("a declared table is in the catalog")),
-            )
-            .iter()
-            .try_for_each(|clause| print_line(clause))?,
-            false => print_line(line)?,
+        if line.starts_with("CREATE TABLE ") {
+            ddl::table_clauses(catalog.table(catalog.find(name).expect("a declared table is in the catalog")))
+                .iter()
+                .try_for_each(|clause| print_line(clause))?
+        } else {
+            print_line(line)?
         }
     }
     Ok(())

@@ -41,7 +41,8 @@ impl Names {
             statement.split(|c| !is_word_part(c)).filter(|word| !word.is_empty()).collect();
         let tables = || self.tables.iter().map(|(name, _)| name.as_str());
         let procedures = || self.procedures.iter().map(String::as_str);
-        let (mut qualifier, mut prefix) = (String::new(), word);
+        let mut qualifier = String::new();
+        let mut prefix = word;
         let all: Vec<&str> = match before.split_whitespace().last() {
             None => STATEMENT_KEYWORDS.split(' ').collect(),
             Some("SHOW" | "LIST") => SHOW_TARGETS.split(' ').collect(),
@@ -52,7 +53,8 @@ impl Names {
             }
             Some(_) => match word.rsplit_once('.') {
                 Some((table, column)) => {
-                    (qualifier, prefix) = (format!("{table}."), column);
+                    qualifier = format!("{table}.");
+                    prefix = column;
                     let table = table.to_uppercase();
                     let has_alias = |name: &str| {
                         words.windows(2).any(|two| two == [name, &table])
@@ -69,9 +71,12 @@ impl Names {
         };
         // Match the case that the user typed, except for procedure names.
         let is_lower = !word.contains(char::is_uppercase) && (!word.is_empty() || before.trim().is_empty());
-        let spell = |name: &str| match is_lower && !self.procedures.iter().any(|known| known == name) {
-            true => format!("{qualifier}{}", name.to_lowercase()),
-            false => format!("{qualifier}{name}"),
+        let spell = |name: &str| {
+            if is_lower && !self.procedures.iter().any(|known| known == name) {
+                format!("{qualifier}{}", name.to_lowercase())
+            } else {
+                format!("{qualifier}{name}")
+            }
         };
         let prefix = prefix.to_uppercase();
         let mut found: Vec<String> =

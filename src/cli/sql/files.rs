@@ -56,14 +56,16 @@ pub(super) fn print_csv(table: &ResultTable) -> Result<()> {
 pub(super) fn write(table: &ResultTable, path: &Path) -> Result<()> {
     let write = || -> Result<()> {
         let mut file = BufWriter::new(File::create(path)?);
-        match path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
-            true => parquet(table, &mut file)?,
-            false => file.write_all(&csv(table)?)?,
+        if path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("parquet")) {
+            parquet(table, &mut file)?
+        } else {
+            file.write_all(&csv(table)?)?
         }
         Ok(file.flush()?)
     };
     write().with_context(|| format!("{} could not be written", path.display()))?;
-    let (rows, name) = (table.rows.len(), path.display().to_string());
+    let rows = table.rows.len();
+    let name = path.display().to_string();
     eprintln!(
         "{} row{} written to {}",
         grouped(rows as u64),

@@ -64,7 +64,8 @@ impl Sql {
     pub(super) fn run(self) -> Result<ExitCode> {
         let conventions = if self.voltdb { Conventions::VoltDb } else { Conventions::PostgreSql };
         let mut session = Session::open(self.server, conventions)?;
-        (session.is_timing, session.keeps_going) = (self.timing, self.keep_going);
+        session.is_timing = self.timing;
+        session.keeps_going = self.keep_going;
         session.output = match self.output {
             Some(path) => Output::File(Some(path)),
             None if self.csv => Output::Csv,

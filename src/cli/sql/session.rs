@@ -106,9 +106,13 @@ impl Session {
     }
 
     pub(super) fn call(&mut self, procedure: &str, values: &[Value]) -> Result<Vec<ResultTable>> {
-        let (procedure, values, stop) = (procedure.to_string(), values.to_vec(), self.next_stop()?);
+        let procedure = procedure.to_string();
+        let values = values.to_vec();
+        let stop = self.next_stop()?;
         let mut connection = self.take_connection()?;
-        let ((sender, outcome), end, hang_up) = (mpsc::channel(), stop.clone(), connection.cancel_handle()?);
+        let (sender, outcome) = mpsc::channel();
+        let end = stop.clone();
+        let hang_up = connection.cancel_handle()?;
         // Call on a separate thread, which can be abandoned together with the connection on Ctrl-C.
         std::thread::spawn(move || {
             let _ = sender.send(connection.call(&procedure, &values).map(|response| (connection, response)));
@@ -150,7 +154,8 @@ impl Session {
             if self.has_ended || self.has_failed && !self.keeps_going {
                 break;
             }
-            let (piece, began) = (&group[0], clock::now());
+            let piece = &group[0];
+            let began = clock::now();
             let outcome = match piece.kind {
                 PieceKind::Command => self.command(piece, file),
                 PieceKind::Ddl => self.change_schema(group, file),
@@ -185,7 +190,9 @@ impl Session {
         // `@AdHoc` does not return warnings.
         if self.conventions == Conventions::VoltDb {
             let file = file.map_or(String::new(), |file| format!("{}: ", file.display()));
-            ddl::warnings(&text).iter().for_each(|warning| print_warning(&format!("{file}{warning}")));
+            for warning in ddl::warnings(&text).iter() {
+                print_warning(&format!("{file}{warning}"));
+            }
         }
 
         match (&self.output, statements.len()) {
@@ -196,7 +203,8 @@ impl Session {
     }
 
     fn statement(&mut self, piece: &Piece<'_>) -> Result<()> {
-        let (word, rest) = (piece.word(), piece.rest());
+        let word = piece.word();
+        let rest = piece.rest();
         let tables = match word.as_str() {
             "EXEC" | "EXECUTE" => {
                 let (procedure, values) = ddl::parse_call(rest)?;
@@ -236,7 +244,8 @@ impl Session {
     }
 
     fn command(&mut self, piece: &Piece<'_>, file: Option<&Path>) -> Result<()> {
-        let (word, rest) = (piece.word(), piece.rest());
+        let word = piece.word();
+        let rest = piece.rest();
         let name = rest.trim_end_matches(';');
         match word.as_str() {
             "SHOW" | "LIST" => catalog::show(self, name)?,

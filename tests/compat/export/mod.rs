@@ -36,7 +36,9 @@ fn settings(broker: &KafkaBroker, mode: &str) -> Settings {
 fn load_cards(server: &Server) {
     line::load(server);
     let mut connection = server.connect();
-    (1..=CARDS).for_each(|card| line::new_card(&mut connection, card, 1_000));
+    for card in 1..=CARDS {
+        line::new_card(&mut connection, card, 1_000);
+    }
 }
 
 fn start(broker: &KafkaBroker, mode: &str) -> Server {
@@ -229,7 +231,8 @@ fn check_oversized_rows(mode: &str) {
     let mut rows = 0;
     for card in 0..300 {
         let length = if card == 77 || card == 200 { 1_600 } else { 10 };
-        let (id, time) = (Value::Varchar("x".repeat(length)), Value::Timestamp(1_700_000_000_000_000));
+        let id = Value::Varchar("x".repeat(length));
+        let time = Value::Timestamp(1_700_000_000_000_000);
         let rest = [Value::Integer(1), Value::TinyInt(1), Value::Integer(250)];
         let row = [vec![id, Value::Integer(card), time], rest.to_vec()].concat();
         line::succeed(&mut connection, "FRAUD.insert", &row);

@@ -27,7 +27,8 @@ pub(super) fn read_topic(broker: &KafkaBroker, topic: &str, isolation: &str) -> 
         added.expect("valid offset");
     }
     consumer.assign(&assignment).expect("cannot assign partitions");
-    let (mut exported, mut ended) = (Vec::new(), 0);
+    let mut exported = Vec::new();
+    let mut ended = 0;
     while ended < partitions {
         match consumer.poll(wait::TIMEOUT).expect("timed out waiting for a record") {
             Err(KafkaError::PartitionEOF(_)) => ended += 1,

@@ -36,10 +36,12 @@ fn check_events(table: &Json, count: i64) {
 
 #[test]
 fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
-    let (mut pyarrow, store) = (pyarrow(), Service::start("object_store.py"));
-    let (directory, address) = (tempfile::tempdir().unwrap(), store.address);
-    let (credentials, [key_id, secret]) =
-        (directory.path().join("credentials"), [0, 1].map(|at| &store.startup_values[at]));
+    let mut pyarrow = pyarrow();
+    let store = Service::start("object_store.py");
+    let directory = tempfile::tempdir().unwrap();
+    let address = store.address;
+    let credentials = directory.path().join("credentials");
+    let [key_id, secret] = [0, 1].map(|at| &store.startup_values[at]);
     fs::write(
         &credentials,
         format!("[default]\naws_access_key_id = {key_id}\naws_secret_access_key = {secret}"),
@@ -76,9 +78,11 @@ fn s3_export_is_exactly_once_after_unacknowledged_uploads() {
 fn directory_export_of_streams_and_tables_survives_failover() {
     let pyarrow = pyarrow();
     let lake = tempfile::tempdir().unwrap();
-    let (lake, tables) = (lake.path(), "tables = [\"things\", \"kinds\"]\ntables_every_ms = 200");
+    let lake = lake.path();
+    let tables = "tables = [\"things\", \"kinds\"]\ntables_every_ms = 200";
     let mut cluster = Cluster::start(&settings(export("local", lake.to_str().unwrap(), tables)));
-    let (leader, start_us) = (cluster.leader(), clock::wall_us());
+    let leader = cluster.leader();
+    let start_us = clock::wall_us();
     let other = (leader + 1) % 3;
     ad_hoc::rows(&mut cluster.nodes[other].connect(), &format!("INSERT INTO kinds VALUES (5); {TWO_THINGS}"));
     let things = next_table_export(&cluster.nodes[other], lake, "THINGS");

@@ -7,7 +7,8 @@ use tollgate_schema::value::{Decimal, timestamp::parse_timestamp};
 #[test]
 fn loads_third_party_parquet_files() {
     let mut pyarrow = pyarrow();
-    let (server, directory) = (Server::with(&settings(String::new())), tempfile::tempdir().unwrap());
+    let server = Server::with(&settings(String::new()));
+    let directory = tempfile::tempdir().unwrap();
     programs::run(pyarrow.arg("write").arg(directory.path()));
     let load = |name: &str, code| {
         let mut command = server.command(&["load", "things", "--server", &server.volt.to_string()]);

@@ -13,7 +13,8 @@ fn pyarrow_reads_query_results() {
     let download = |name: &str, text: &str| {
         let path = format!("/api/v1/sql?format={}", name.rsplit('.').next().unwrap());
         let body = json!({ "sql": text }).to_string();
-        let (address, credentials) = (server.http.into(), &server.credentials);
+        let address = server.http.into();
+        let credentials = &server.credentials;
         let response = tollgate_client::http::request(&address, credentials, "POST", &path, body.as_bytes());
         let response = response.unwrap();
         assert_eq!(response.status, 200, "{}", String::from_utf8_lossy(&response.body));

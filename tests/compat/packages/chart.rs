@@ -43,7 +43,8 @@ fn helm() -> Command {
 impl Release {
     /// Renders the packaged chart with `values` and validates it against the Kubernetes schemas.
     fn render(values: &[&str]) -> Release {
-        let (mut helm, mut python) = (helm(), tools::python());
+        let mut helm = helm();
+        let mut python = tools::python();
         let rendered = programs::run(helm.args(values.iter().map(|value| format!("--set={value}"))));
         let rendered: Value = serde_json::from_str(&rendered).unwrap();
         let manifest = tempfile::NamedTempFile::new().unwrap();
@@ -139,7 +140,9 @@ impl Pod {
         for variable in list(&release.container()["env"]).filter(|variable| variable["value"].is_string()) {
             pod.environment.push((text(&variable["name"]).into(), pod.localize(text(&variable["value"]))));
         }
-        release.files().iter().for_each(|(path, content)| pod.mount(path, content));
+        for (path, content) in release.files().iter() {
+            pod.mount(path, content);
+        }
         pod
     }
 
@@ -266,20 +269,27 @@ fn rolling_upgrade_under_load_loses_no_calls() {
     assert_ne!(old.pod()["metadata"], new.pod()["metadata"], "a new configuration replaces the pods");
     let peers = [(); PODS].map(|()| free_address());
     let mut pods: Vec<Pod> = (0..PODS).map(|number| Pod::new(&old, number, &peers)).collect();
-    pods.iter_mut().for_each(|pod| pod.start(&old));
+    for pod in pods.iter_mut() {
+        pod.start(&old);
+    }
     assert!(!pods[0].is_ready(&old));
     pods[0].exec(old.init_command());
-    pods.iter().for_each(|pod| pod.wait_until_ready(&old));
+    for pod in pods.iter() {
+        pod.wait_until_ready(&old);
+    }
     pods[1].sql("INSERT INTO stations VALUES (4, 'Harvard', 250, 1)");
     pods[2].sql("INSERT INTO cards VALUES (1, 1, 0, 100000000, NULL, NULL, NULL, NULL, 0)");
 
-    let (service, login) = (Service::default(), pods[0].login("admin"));
+    let service = Service::default();
+    let login = pods[0].login("admin");
     service.endpoints.write().extend(pods.iter().map(|pod| pod.server.http));
     let failures = thread::scope(|scope| {
         let closer = CloseGuard(&service);
         let clients = [(); 2].map(|()| scope.spawn(|| service.tap(&login)));
         service.wait_for_taps();
-        pods.iter_mut().rev().for_each(|pod| replace(pod, &service, &old, &new));
+        for pod in pods.iter_mut().rev() {
+            replace(pod, &service, &old, &new);
+        }
         drop(closer);
         clients.map(|client| client.join().unwrap()).concat()
     });

@@ -61,7 +61,8 @@ impl System {
         let unit = read(self.path(UNIT));
         let value = |key: &str| unit.lines().find_map(|line| line.strip_prefix(key)).unwrap();
         let user = format!("{}:{}", value("User="), value("Group="));
-        let mut server = server_in(&self.path(""), &user, &Vec::from_iter(value("ExecStart=").split(' ')));
+        let mut server =
+            server_in(&self.path(""), &user, &value("ExecStart=").split(' ').collect::<Vec<_>>());
         server.restart();
         server
     }

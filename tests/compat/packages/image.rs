@@ -32,10 +32,12 @@ fn blob(layout: &Path, descriptor: &Value) -> PathBuf {
 #[ignore = "run by `cargo xtask nightly`"]
 fn image_contains_only_the_server_and_runs_as_non_root() {
     let directory = tempfile::tempdir().unwrap();
-    let (layout, root) = (directory.path().join("layout"), directory.path().join("root"));
+    let layout = directory.path().join("layout");
+    let root = directory.path().join("root");
     unpack(&artifact(".tar"), &layout);
     let manifest = json(blob(&layout, &json(layout.join("index.json"))["manifests"][0]));
-    let (image, layer) = (json(blob(&layout, &manifest["config"])), blob(&layout, &manifest["layers"][0]));
+    let image = json(blob(&layout, &manifest["config"]));
+    let layer = blob(&layout, &manifest["layers"][0]);
     assert_eq!(layout.join(json(layout.join("manifest.json"))[0]["Layers"][0].as_str().unwrap()), layer);
     let uncompressed =
         Command::new("gzip").args(["--decompress", "--stdout"]).arg(&layer).output().unwrap().stdout;

@@ -28,7 +28,8 @@ struct Prometheus {
 
 impl Prometheus {
     fn scraping(node: SocketAddr) -> Prometheus {
-        let (mut command, directory) = (program("prometheus"), tempfile::tempdir().unwrap());
+        let mut command = program("prometheus");
+        let directory = tempfile::tempdir().unwrap();
         let config = read(source("packaging/monitoring/prometheus.yaml"))
             .replace("/usr/share/tollgate", source("packaging").to_str().unwrap())
             .replace("/etc/prometheus/", "")

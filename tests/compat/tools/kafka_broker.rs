@@ -33,7 +33,8 @@ impl KafkaBroker {
     pub(crate) fn start() -> KafkaBroker {
         let jars = super::installed("kafka-broker");
         let directory = tempfile::tempdir().expect("cannot create a temporary directory");
-        let (address, controller) = (free_address(), free_address());
+        let address = free_address();
+        let controller = free_address();
         let data = directory.path().join("data");
         let properties = format!(
             "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@{controller}\n\
@@ -131,7 +132,9 @@ impl Drop for KafkaBroker {
             let log = self.log();
             let tail: Vec<&str> = log.lines().rev().take(30).collect();
             eprintln!("the broker's log ends with:");
-            tail.iter().rev().for_each(|line| eprintln!("{line}"));
+            for line in tail.iter().rev() {
+                eprintln!("{line}");
+            }
         }
     }
 }

@@ -52,20 +52,23 @@ pub(super) const ROUND: Decoder = Decoder {
     target: |bytes| {
         let decoded = round::decode(&Bytes::copy_from_slice(bytes), 4);
         if let Ok(parts) = &decoded {
-            let (receipts, mut written) = (round::receipts(bytes), Vec::new());
+            let receipts = round::receipts(bytes);
+            let mut written = Vec::new();
             Receipt::read_all(receipts).for_each(|receipt| receipt.write(&mut written));
             assert!(receipts.starts_with(&written), "receipts must round-trip");
             let mut encoded = RoundWriter::new(4, 0, receipts);
-            parts.iter().for_each(|part| {
+            for part in parts.iter() {
                 encoded.add(part.partition, part.needs_digest, |out| out.extend(&part.block))
-            });
+            }
             assert_eq!(encoded.finish(), bytes, "a round must round-trip");
         }
         outcome_of(decoded)
     },
     seeds: || {
         let mut round = RoundWriter::new(4, 0, &[]);
-        (1..4).for_each(|partition| round.add(partition, partition == 2, |out| out.extend(b"a block")));
+        for partition in 1..4 {
+            round.add(partition, partition == 2, |out| out.extend(b"a block"));
+        }
         let mut receipt = Vec::new();
         Receipt { request: 1, step: 2, reply: b"a reply" }.write(&mut receipt);
         vec![round.finish().into(), RoundWriter::new(4, 0, &receipt).finish().into()]
@@ -153,7 +156,8 @@ fn log_segments(input: &[u8]) -> String {
     let Some((head, rest)) = input.split_first_chunk::<5>() else { return "no segments".to_string() };
     let length = u32::from_le_bytes(head[1..5].try_into().expect("four bytes")) as usize;
     let (first, second) = rest.split_at(length.min(rest.len()));
-    let (disk, mut copied) = (FaultyDisk::new(1), CopiedLog::default());
+    let disk = FaultyDisk::new(1);
+    let mut copied = CopiedLog::default();
     for (path, bytes) in SEGMENTS.iter().zip([first, second]) {
         if !bytes.is_empty() {
             let chosen = [&head[..1], bytes].concat();
@@ -300,7 +304,9 @@ fn raft_messages() -> Vec<Vec<u8>> {
                 for part in out.appends.drain(..) {
                     member.persisted(part.ready_number);
                 }
-                out.committed.drain(..).for_each(|entry| member.applied_to(entry.position.index));
+                for entry in out.committed.drain(..) {
+                    member.applied_to(entry.position.index);
+                }
             }
             messages.append(&mut out.messages);
         }

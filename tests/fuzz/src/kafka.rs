@@ -41,7 +41,8 @@ pub(super) const RECORDS: Decoder = Decoder {
 fn read(bytes: Bytes) -> Result<(), RecordsError> {
     for batch in Batches::new(bytes) {
         let batch = batch?;
-        let (mut count, mut payload_bytes) = (0, 0);
+        let mut count = 0;
+        let mut payload_bytes = 0;
         for record in batch.records(DECOMPRESSED_BYTES_MAX)? {
             let record = record?;
             count += 1;

@@ -30,8 +30,8 @@ fn policy(text: &str) -> Policy {
 }
 
 fn respond(policy: &Policy, bytes: &[u8]) -> Result<Vec<u8>, Box<dyn Error>> {
-    let (endpoint, key) =
-        (policy.trigger.http.as_ref().expect("the policy has an HTTP endpoint"), TokenKey::new(&[1; 32])?);
+    let endpoint = policy.trigger.http.as_ref().expect("the policy has an HTTP endpoint");
+    let key = TokenKey::new(&[1; 32])?;
     let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
     let mut rows = Vec::new();
     for event in &message.events {

@@ -38,7 +38,8 @@ fn sample_catalog() -> Arc<Catalog> {
 pub(super) fn metro_store(catalog: &Arc<Catalog>) -> Store {
     let mut store = Store::new(catalog.clone());
     let find = |name: &str| catalog.find(name).expect("the table exists");
-    let (stations, cards) = (find("stations"), find("cards"));
+    let stations = find("stations");
+    let cards = find("cards");
     let text = |text: &str| Value::Varchar(text.to_string());
     for id in [1, 2] {
         let station = [Value::SmallInt(id), text("somewhere")];

@@ -241,9 +241,9 @@ pub(super) const SYSTEM_CALL: Decoder = Decoder {
         let texts = |texts: &[&str]| {
             let mut out = Vec::new();
             let mut params = ParamWriter::new(&mut out);
-            texts.iter().for_each(|text| {
+            for text in texts.iter() {
                 params.put_str(text);
-            });
+            }
             params.finish();
             out
         };
@@ -374,7 +374,8 @@ fn system_call_seeds() -> [Vec<u8>; 4] {
         call.write(&mut bytes);
         bytes
     }
-    let (name, topic) = ("g".to_string(), "t".to_string());
+    let name = "g".to_string();
+    let topic = "t".to_string();
     let read = CommittedOffset { topic, part: 1, offset: 5, leader_epoch: 0, metadata: String::new() };
     [
         seed(&LogAppend {

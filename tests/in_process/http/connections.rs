@@ -48,7 +48,9 @@ fn body_limit_applies_with_and_without_content_length() {
     let too_many = (limits::HTTP_BODY_BYTES_MAX + 1).to_string();
     client.write(announced.replace(&too_many, &(12 << 20).to_string()).as_bytes());
     let part = vec![b' '; 1 << 20];
-    (0..12).for_each(|_| client.write(&part));
+    for _ in 0..12 {
+        client.write(&part);
+    }
     assert_eq!(client.read().error().0, 413);
 }
 

@@ -20,7 +20,8 @@ fn missed_deadline_returns_fallback_and_still_records_event() {
     }
 
     let paused = server.node().executors().pause();
-    let (late, invalid) = (pay("t1", 5, "5"), pay("t2", 0, "5"));
+    let late = pay("t1", 5, "5");
+    let invalid = pay("t2", 0, "5");
     drop(paused);
     assert_eq!((late.status, invalid.status), (202, 422));
     let late = late.json();

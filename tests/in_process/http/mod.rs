@@ -44,7 +44,8 @@ const DDL: &str = "
 
 /// Adds `amount` to an account and publishes it to the stream. Aborts if the account would be overdrawn.
 fn pay(tx: &mut Tx<'_>, account: i32, amount: i64) -> Result<i64, Abort> {
-    let (accounts, payments) = (tx.tables()[0], tx.tables()[3]);
+    let accounts = tx.tables()[0];
+    let payments = tx.tables()[3];
     let key = [Value::Integer(account)];
     let row = dynamic::find(tx.store(), accounts, &key)?;
     let mut row = row.ok_or_else(|| Abort::user(format!("account {account} does not exist")))?;
@@ -196,7 +197,9 @@ impl Client {
         if !body.is_empty() && !headers.iter().any(|(name, _)| name.eq_ignore_ascii_case("content-type")) {
             request.push_str("Content-Type: application/json\r\n");
         }
-        headers.iter().for_each(|(name, value)| request.push_str(&format!("{name}: {value}\r\n")));
+        for (name, value) in headers.iter() {
+            request.push_str(&format!("{name}: {value}\r\n"));
+        }
         request.push_str("\r\n");
         self.write(&[request.as_bytes(), body].concat());
         self.read()

@@ -43,7 +43,8 @@ fn every_operation_is_fully_described() {
     let server = Server::with_payments(directory.path());
     let document = server.get("/openapi.json").json();
     assert_references_resolve(&document, &document);
-    let (mut ids, mut without_body) = (BTreeSet::new(), BTreeSet::new());
+    let mut ids = BTreeSet::new();
+    let mut without_body = BTreeSet::new();
     for (method, path, operation) in operations(&document) {
         assert!(ids.insert(operation["operationId"].as_str().unwrap()), "{path} reuses an operation ID");
         assert!(operation["summary"].is_string() && operation["tags"][0].is_string(), "{path}");
@@ -75,7 +76,8 @@ fn only_health_console_and_login_are_public() {
 fn policy_schemas_follow_the_declared_fields() {
     let directory = tempfile::tempdir().unwrap();
     let document = Server::with_payments(directory.path()).get("/openapi.json").json();
-    let (operation, schemas) = (&document["paths"][ASSESS]["post"], &document["components"]["schemas"]);
+    let operation = &document["paths"][ASSESS]["post"];
+    let schemas = &document["components"]["schemas"];
     assert_eq!(operation["operationId"], "decide_payments_assess");
     assert_eq!(parameter_names(operation, "header"), ["Deadline-Ms", "Idempotency-Key"].into());
     let event = &schemas["PaymentsAssessEvent"];
@@ -94,10 +96,12 @@ fn policy_schemas_follow_the_declared_fields() {
 fn every_operation_rejects_unknown_and_duplicate_query_parameters() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with_payments(directory.path());
-    let (document, mut client) = (server.get("/openapi.json").json(), server.connect());
+    let document = server.get("/openapi.json").json();
+    let mut client = server.connect();
     for (method, path, operation) in operations(&document).filter(|(_, path, _)| !path.ends_with("/callback"))
     {
-        let (path, valid) = (path.replace(['{', '}'], ""), parameter_names(operation, "query"));
+        let path = path.replace(['{', '}'], "");
+        let valid = parameter_names(operation, "query");
         let duplicates = valid.iter().map(|name| (*name, format!("{name}=1&{name}=1")));
         for (name, query) in duplicates.chain([("dry_run", "dry%5Frun".to_string())]) {
             let response = client.send(&method, &format!("{path}?{query}"), &[], b"");

@@ -16,7 +16,9 @@ fn stream_endpoint_returns_committed_rows() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::start(directory.path());
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    (1..=5).for_each(|amount| assert_eq!(server.call("Pay", &format!("[1, {amount}]")).status, 200));
+    for amount in 1..=5 {
+        assert_eq!(server.call("Pay", &format!("[1, {amount}]")).status, 200);
+    }
     let partition = partition_with_rows(&server);
     let read = |query: &str| server.get(&format!("/api/v1/streams/payments?partition={partition}{query}"));
     let page = read("&offset=1&limit=2").json();
@@ -67,7 +69,9 @@ fn streams_are_trimmed_to_row_limit() {
     let directory = tempfile::tempdir().unwrap();
     let server = Server::with(directory.path(), |config| config.limits.stream_rows = 3);
     server.call("ACCOUNTS.insert", r#"[1, "Ada", 10]"#);
-    (1..=8).for_each(|_| assert_eq!(server.call("Pay", "[1, 1]").status, 200));
+    for _ in 1..=8 {
+        assert_eq!(server.call("Pay", "[1, 1]").status, 200);
+    }
     let partition = partition_with_rows(&server);
     let path = format!("/api/v1/streams/payments?partition={partition}");
     let page = loop {

@@ -9,7 +9,9 @@ pub(crate) type Samples = BTreeMap<String, f64>;
 /// which must be unique and well formed.
 pub(crate) fn read(text: &str) -> Samples {
     assert!(text.ends_with('\n'), "missing final newline");
-    let (mut samples, mut family, mut seen) = (Samples::new(), String::new(), Vec::new());
+    let mut samples = Samples::new();
+    let mut family = String::new();
+    let mut seen = Vec::new();
     let mut kind = String::new();
     for line in text.lines() {
         if let Some(rest) = line.strip_prefix("# HELP ") {

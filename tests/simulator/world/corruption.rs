@@ -63,7 +63,8 @@ impl World {
         let Some(leader) = self.members.iter().position(|member| member.serves()) else { return };
         let absent = (0..self.members.len()).find(|&other| other != leader && other != member);
         self.crash(absent.expect("there are at least three members"));
-        let (acknowledged, end_us) = (self.report.acknowledged, self.now_us + 100_000);
+        let acknowledged = self.report.acknowledged;
+        let end_us = self.now_us + 100_000;
         while self.report.acknowledged == acknowledged && self.now_us < end_us {
             self.run_until(self.now_us + 200);
         }
@@ -92,7 +93,8 @@ impl World {
         };
         let obsolete = &records[..records.iter().rposition(is_compacted).unwrap_or(0)];
         let Some(record) = obsolete.choose(&mut self.rng) else { return };
-        let (disk, directory) = (self.with_flipped_bit(member, record), Path::new(LOG));
+        let disk = self.with_flipped_bit(member, record);
+        let directory = Path::new(LOG);
         assert!(log::verify(&disk, directory).is_err(), "the corruption is detected");
         let plan = log_repair::plan(&disk, directory, Path::new(SNAPSHOTS), DatabaseId::UNKNOWN, PARTITIONS);
         plan.unwrap().expect("the record is not needed").apply().unwrap();
@@ -101,7 +103,8 @@ impl World {
     }
 
     fn records(&self, member: usize) -> Vec<RecordSummary> {
-        let (disk, mut records) = (&self.members[member].disk, Vec::new());
+        let disk = &self.members[member].disk;
+        let mut records = Vec::new();
         if !disk.files().is_empty() {
             log::inspect(disk, Path::new(LOG), &mut |record| records.push(record)).unwrap();
         }

@@ -27,12 +27,16 @@ impl World {
 
     /// Sends reads to a member that has just resumed, before it can learn about a leader change.
     pub(super) fn wake(&mut self, member: usize) {
-        (0..=KEYS).for_each(|key| self.submit_to(0, member, Operation::Read { key }, None));
+        for key in 0..=KEYS {
+            self.submit_to(0, member, Operation::Read { key }, None);
+        }
     }
 
     fn hand_over(&mut self, member: usize) {
         let Some(up) = self.members[member].running_at(self.now_us) else { return };
-        up.consensus.successor(None).into_iter().for_each(|successor| up.consensus.hand_over(successor));
+        for successor in up.consensus.successor(None) {
+            up.consensus.hand_over(successor);
+        }
         self.pump(member);
     }
 

@@ -123,8 +123,8 @@ mod tests {
         let results = run(&plan).unwrap();
         let Measurement { accepted, rejected, fraud, errors: failed, .. } = results;
         let counts = Counts { accepted, rejected, fraud, failed };
-        let (mut stream, mut model) =
-            (TapStream::new(plan.seed, population), ReferenceModel::new(population));
+        let mut stream = TapStream::new(plan.seed, population);
+        let mut model = ReferenceModel::new(population);
         let mut expected = Counts::default();
         for _ in 0..counts.total() {
             expected.add(model.evaluate(&stream.next_tap()).0);

@@ -73,10 +73,13 @@ fn rules(event: &str, rules: &[Rule]) -> String {
 /// Returns statements that maintain a table with one row of window aggregates per user. Priorities ensure
 /// that the row is updated before the payment is joined with it.
 fn table_of_windows() -> String {
-    let (mut columns, mut statements, mut values) = (String::new(), String::new(), String::new());
+    let mut columns = String::new();
+    let mut statements = String::new();
+    let mut values = String::new();
     for (window, (_, width_ms)) in WINDOWS.iter().enumerate() {
         let field = COLUMNS.len() + 2 * window;
-        let (count, sum) = (field_name(field), field_name(field + 1));
+        let count = field_name(field);
+        let sum = field_name(field + 1);
         let _ = write!(columns, ", {count} count(*), {sum} sum(long)");
         let _ = writeln!(
             statements,

@@ -126,7 +126,8 @@ mod tests {
     /// Checks every window against a full scan. Returns the number of payments for which the shortest window
     /// was not empty, and the number for which the longest window had expired entries.
     fn compare(stream: &[Payment]) -> (usize, usize) {
-        let (mut filled, mut emptied) = (0, 0);
+        let mut filled = 0;
+        let mut emptied = 0;
         for (number, payment) in stream.iter().enumerate() {
             let before = || stream[..number].iter().filter(|past| past.user == payment.user);
             for (window, (_, width_ms)) in WINDOWS.iter().enumerate() {

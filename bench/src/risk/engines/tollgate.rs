@@ -138,8 +138,9 @@ impl Engine for Tollgate {
     fn evaluate(&self, workload: Workload, task: &Task, seconds: f64) -> anyhow::Result<Vec<Pass>> {
         let (program, expressions) = self.compile(workload, &task.rules)?;
         let input_fields = if matches!(workload, Workload::Rules(_)) { FIELDS } else { COLUMNS.len() };
-        let (mut event, mut observations, mut effects) =
-            (vec![Value::Null; input_fields], Observations::default(), Vec::new());
+        let mut event = vec![Value::Null; input_fields];
+        let mut observations = Observations::default();
+        let mut effects = Vec::new();
         let until_ns = clock::now_ns() + (seconds * 1e9) as u64;
         let mut passes = Vec::new();
         while passes.is_empty() || clock::now_ns() < until_ns {

@@ -47,9 +47,13 @@ impl Workload {
             let mut add =
                 |position: i64, value: i64| sum += Wrapping(number) * Wrapping(position) * Wrapping(value);
             if self == Workload::Windows {
-                payment.fields[COLUMNS.len()..].iter().zip(1..).for_each(|(value, at)| add(at, *value));
+                for (value, at) in payment.fields[COLUMNS.len()..].iter().zip(1..) {
+                    add(at, *value);
+                }
             }
-            rules.iter().zip(1..).filter(|(rule, _)| rule.matches(payment)).for_each(|(_, at)| add(at, 1));
+            for (_, at) in rules.iter().zip(1..).filter(|(rule, _)| rule.matches(payment)) {
+                add(at, 1);
+            }
         }
         sum.0
     }

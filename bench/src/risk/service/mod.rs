@@ -141,7 +141,9 @@ fn open_loop(
 
 /// Prints the first error, if any, and returns the number of failed calls.
 fn failures(name: &str, tally: &Tally) -> u64 {
-    tally.first_failure.iter().for_each(|text| eprintln!("{name}: first error: {text}"));
+    for text in tally.first_failure.iter() {
+        eprintln!("{name}: first error: {text}");
+    }
     tally.counts.failed
 }
 

@@ -33,7 +33,8 @@ pub(in crate::risk) fn run(
     log.write_all_at(&vec![0; LOG_BYTES], 0)?;
     log.sync_all()?;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    let (mut connections, mut sockets) = (Vec::new(), Vec::new());
+    let mut connections = Vec::new();
+    let mut sockets = Vec::new();
     for _ in 0..other.callers {
         connections.extend(connect(listener.local_addr()?, 1)?);
         sockets.push(listener.accept()?.0);
@@ -62,8 +63,12 @@ pub(in crate::risk) fn run(
 /// Serves requests until any client disconnects.
 fn serve(mut sockets: Vec<TcpStream>, log: &File) -> std::io::Result<()> {
     sockets.iter().try_for_each(|socket| socket.set_nodelay(true))?;
-    let mut interests = Vec::from_iter(sockets.iter().map(|socket| Interest::new(socket.as_raw_fd(), false)));
-    let (mut input, mut record, mut callers, mut offset) = ([0; 4096], Vec::new(), Vec::new(), 0);
+    let mut interests: Vec<_> =
+        sockets.iter().map(|socket| Interest::new(socket.as_raw_fd(), false)).collect();
+    let mut input = [0; 4096];
+    let mut record = Vec::new();
+    let mut callers = Vec::new();
+    let mut offset = 0;
     loop {
         if !poll::wait(&mut interests, 1_000_000_000)? {
             continue;

@@ -44,7 +44,8 @@ pub(super) fn run(connections: &mut [Connection<Vec<u8>>], seed: u64, requests: 
     let mut next_call = || bodies.next().expect("the loop stops at max_calls");
     let calls = Calls { per_second: None, seconds: f64::from(u16::MAX), max_calls: requests.len() as u64 };
     let mut counters = Counters::default();
-    let (mut mismatches, mut shown) = (0, Vec::new());
+    let mut mismatches = 0;
+    let mut shown = Vec::new();
     callers::run(&calls, &mut next_call, &mut connections[..callers], &mut |call, reply| {
         let request = &requests[call as usize];
         let difference = match reply.outcome {
@@ -105,7 +106,10 @@ fn difference(request: &Request, body: &[u8], counters: &mut Counters) -> Option
 /// Converts a UTC timestamp such as `2026-03-02T10:00:00Z` to hours since the Unix epoch.
 fn hours_since_1970(timestamp: &str) -> Option<i64> {
     let number = |from: usize, to: usize| timestamp.get(from..to)?.parse::<i64>().ok();
-    let (year, month, day, hour) = (number(0, 4)?, number(5, 7)?, number(8, 10)?, number(11, 13)?);
+    let year = number(0, 4)?;
+    let month = number(5, 7)?;
+    let day = number(8, 10)?;
+    let hour = number(11, 13)?;
     // Start the year in March, so that a leap day is the last day of its year.
     let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
     let days = 365 * year + year / 4 - year / 100 + year / 400 + (153 * month + 2) / 5 + day - 719_469;

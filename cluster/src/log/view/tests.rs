@@ -103,7 +103,8 @@ impl Harness {
     }
 
     fn check(&mut self) {
-        let (start, last) = (self.start.0, self.last());
+        let start = self.start.0;
+        let last = self.last();
         assert_eq!((self.view.first_index().unwrap(), self.view.last_index().unwrap()), (start + 1, last));
         assert_eq!(self.view.term(start).unwrap(), self.start.1);
         for entry in &self.entries {

@@ -49,7 +49,9 @@ impl Rows {
         columns: &[usize],
         cell: impl Fn(&Entry, usize) -> Option<&'c [u8]>,
     ) -> Rows {
-        let (mut fixed, mut strings, mut rows) = (Vec::new(), Vec::new(), Rows::default());
+        let mut fixed = Vec::new();
+        let mut strings = Vec::new();
+        let mut rows = Rows::default();
         for &column in columns {
             match (table.layout.slots[column], table.columns[column].column_type.fixed_width()) {
                 (Slot::Fixed { offset }, width) => {
@@ -64,7 +66,8 @@ impl Rows {
         }
         rows.fixed = vec![0; rows.width * spans.len()];
         rows.tail_numbers = vec![0; if strings.is_empty() { 0 } else { spans.len() }];
-        let (mut numbers, mut row) = (FxHashMap::<Vec<u8>, u32>::default(), RowBuf::default());
+        let mut numbers = FxHashMap::<Vec<u8>, u32>::default();
+        let mut row = RowBuf::default();
         for (event, (entry, span)) in log.entries.iter().zip(spans).enumerate() {
             spans.get(event + 16).inspect(|next| prefetch_line(&rows.fixed[next.end as usize * rows.width]));
             let index = span.end as usize;
@@ -74,7 +77,9 @@ impl Rows {
             }
             if !strings.is_empty() {
                 row.tail.clear();
-                strings.iter().for_each(|column| row.push_tail(column.and_then(|it| cell(entry, it))));
+                for column in strings.iter() {
+                    row.push_tail(column.and_then(|it| cell(entry, it)));
+                }
                 rows.tail_numbers[index] = numbers.get(&row.tail).copied().unwrap_or_else(|| {
                     rows.tails.push(row.tail[..].into());
                     *numbers.entry(row.tail.clone()).or_insert(rows.tails.len() as u32 - 1)
@@ -104,10 +109,12 @@ impl History {
     /// Builds a history of the only policy in `log`. Returns `None` if it needs a store.
     pub(super) fn new(log: &EventLog<'_>, table: &TableDef, source: (usize, usize)) -> Option<History> {
         let Policy { event, sources, logic, .. } = log.policies[0];
-        let (entity, usage) = (&sources.entities[source.0], logic.program.history_use(source));
-        let (path, time) = (entity.histories[source.1], event.column_of(event.time)?);
+        let entity = &sources.entities[source.0];
+        let usage = logic.program.history_use(source);
+        let path = entity.histories[source.1];
+        let time = event.column_of(event.time)?;
         let is_read = |column: &usize| *column == time || logic.program.reads_column(source, table, *column);
-        let columns = Vec::from_iter((0..event.column_sources.len()).filter(is_read));
+        let columns: Vec<_> = (0..event.column_sources.len()).filter(is_read).collect();
         let is_label = |column: usize| event.label == Some(column);
         let is_input = |column: usize| match event.column_sources[column] {
             ColumnSource::Value(_) => !is_label(column),
@@ -131,10 +138,15 @@ impl History {
                 _ => labels[if has_labels { entry.label as usize } else { 0 }].as_deref(),
             })
         };
-        let (unlabeled, mut labeled, mut known_us) = (rows(false), Rows::default(), Vec::new());
+        let unlabeled = rows(false);
+        let mut labeled = Rows::default();
+        let mut known_us = Vec::new();
         if labels.len() > 1 {
-            (labeled, known_us) = (rows(true), vec![0; spans.len()]);
-            log.entries.iter().zip(&spans).for_each(|(it, span)| known_us[span.end as usize] = it.known_us);
+            labeled = rows(true);
+            known_us = vec![0; spans.len()];
+            for (it, span) in log.entries.iter().zip(&spans) {
+                known_us[span.end as usize] = it.known_us;
+            }
         }
         let time_offset = path.time_offset;
         let mut history = History { source, time_offset, spans, unlabeled, labeled, known_us, scan_rows: 0 };
@@ -157,13 +169,16 @@ impl History {
     #[inline]
     fn prefetch(&self, index: usize) {
         let Some(span) = self.spans.get(index) else { return };
-        let (end, count) = (span.end as usize, span.len().min(self.scan_rows).min(32));
+        let end = span.end as usize;
+        let count = span.len().min(self.scan_rows).min(32);
         let rows = if self.known_us.is_empty() { &self.unlabeled } else { &self.labeled };
         rows.fixed[(end - count) * rows.width..end * rows.width]
             .iter()
             .step_by(64)
             .for_each(|it| prefetch_line(it));
-        self.known_us.get(end - count..end).into_iter().flatten().step_by(8).for_each(|it| prefetch_line(it));
+        for it in self.known_us.get(end - count..end).into_iter().flatten().step_by(8) {
+            prefetch_line(it);
+        }
     }
 }
 
@@ -181,17 +196,24 @@ fn encoded_labels(log: &EventLog<'_>, table: &TableDef, column: usize) -> Option
 
 /// Groups the events by the value at index `key`, and returns `History::spans`.
 fn group(log: &EventLog<'_>, key: usize) -> Vec<Range<u32>> {
-    let (mut integers, mut strings, mut counts) = (FxHashMap::default(), FxHashMap::default(), Vec::new());
+    let mut integers = FxHashMap::default();
+    let mut strings = FxHashMap::default();
+    let mut counts = Vec::new();
     let is_integer = log.policies[0].event.parameters[key].column_type.is_integer();
-    let ranks = Vec::from_iter(log.entries.iter().map(|entry| {
-        let number = match is_integer {
-            true => *integers.entry(log.value(entry, key).as_integer()).or_insert(counts.len()),
-            false => *strings.entry(log.encoded(entry, key)).or_insert(counts.len()),
-        };
-        counts.resize(counts.len().max(number + 1), 0_u32);
-        counts[number] += 1;
-        (number as u32, counts[number] - 1)
-    }));
+    let ranks: Vec<_> = log
+        .entries
+        .iter()
+        .map(|entry| {
+            let number = if is_integer {
+                *integers.entry(log.value(entry, key).as_integer()).or_insert(counts.len())
+            } else {
+                *strings.entry(log.encoded(entry, key)).or_insert(counts.len())
+            };
+            counts.resize(counts.len().max(number + 1), 0_u32);
+            counts[number] += 1;
+            (number as u32, counts[number] - 1)
+        })
+        .collect();
     let starts =
         Vec::from_iter(counts.iter().scan(0, |end, count| Some(std::mem::replace(end, *end + count))));
     ranks.into_iter().map(|(number, rank)| starts[number as usize]..starts[number as usize] + rank).collect()
@@ -217,7 +239,9 @@ impl<'a> PrebuiltInputs<'a> {
         event: &'a [Value],
         at_us: i64,
     ) -> PrebuiltInputs<'a> {
-        histories.iter().for_each(|history| history.prefetch(index + 1));
+        for history in histories.iter() {
+            history.prefetch(index + 1);
+        }
         let store = StoreInputs::new(&policy.sources, Stores::without_transaction(store, &[], at_us), event);
         PrebuiltInputs { store, histories, index, at_us }
     }
@@ -251,12 +275,14 @@ impl RuleInputs for PrebuiltInputs<'_> {
         let found = self.histories.iter().find(|known| known.source == (entity, history));
         let Some(history) = found.filter(|_| self.is_known(entity)) else { return };
         let History { unlabeled, labeled, known_us, spans, time_offset, .. } = history;
-        let (start, mut end) = (spans[self.index].start as usize, spans[self.index].end as usize);
+        let start = spans[self.index].start as usize;
+        let mut end = spans[self.index].end as usize;
         let timed = if known_us.is_empty() { unlabeled } else { labeled };
         while end > start && timed.get(end - 1).integer(*time_offset, 8) > until_us {
             end -= 1;
         }
-        let (width, at_us) = (timed.width, self.at_us);
+        let width = timed.width;
+        let at_us = self.at_us;
         let mut known_us = known_us.get(start..end).unwrap_or_default().iter().rev();
         if !timed.tail_numbers.is_empty() {
             for index in (start..end).rev() {

@@ -80,7 +80,8 @@ impl<'p> EventLog<'p> {
     /// Creates a log with capacity for millions of events. Untouched pages use no memory, whereas growing
     /// would copy repeatedly.
     pub fn new() -> EventLog<'p> {
-        let (entries, bytes) = (Vec::with_capacity(4 << 20), Vec::with_capacity(256 << 20));
+        let entries = Vec::with_capacity(4 << 20);
+        let bytes = Vec::with_capacity(256 << 20);
         EventLog { entries, bytes, ..EventLog::default() }
     }
 
@@ -155,7 +156,8 @@ impl<'p> EventLog<'p> {
         let mut ids = Vec::with_capacity(self.entries.len());
         ids.extend(self.entries.iter().enumerate().filter_map(|(index, entry)| Some((hash(entry)?, index))));
         ids.sort_unstable();
-        let (mut is_removed, mut retries) = (vec![false; self.entries.len()], 0);
+        let mut is_removed = vec![false; self.entries.len()];
+        let mut retries = 0;
         for similar in ids.chunk_by(|one, other| one.0 == other.0).filter(|similar| similar.len() > 1) {
             let mut firsts = FxHashMap::default();
             for &(_, index) in similar {
@@ -181,7 +183,8 @@ impl<'p> EventLog<'p> {
 
     /// Checks that `retry` equals the event at index `first`, which takes over its label if it has none.
     fn merge(&mut self, first: usize, retry: Entry) -> Result<(), String> {
-        let (original, event) = (self.entries[first], &self.policy(&retry).event);
+        let original = self.entries[first];
+        let event = &self.policy(&retry).event;
         let differs = |at: &usize| {
             let is_clock =
                 !event.uses_caller_time() && self.value(&retry, *at) == Value::Timestamp(retry.at_us);
@@ -198,7 +201,8 @@ impl<'p> EventLog<'p> {
                 "line {line} has the same ID and a different {name}; use a unique ID for each event"
             ));
         }
-        let (label, known_us) = (original.label.max(retry.label), original.known_us.min(retry.known_us));
+        let label = original.label.max(retry.label);
+        let known_us = original.known_us.min(retry.known_us);
         self.entries[first] = Entry { label, known_us, ..original };
         Ok(())
     }

@@ -204,14 +204,14 @@ impl<'p> OfflineRun<'p> {
         progress: &mut dyn Progress,
         rejected: &mut Vec<Rejection>,
     ) -> Result<BacktestResult, Abort> {
-        let (pack, period) = (&self.log.policies[0].id.pack, i64::MIN..i64::MAX);
+        let pack = &self.log.policies[0].id.pack;
+        let period = i64::MIN..i64::MAX;
         let backtest =
             Backtest { pack, active: self.policies, candidate: None, reinstates: true, period, ranking };
         backtest.ranking.check(&self.log.policies)?;
         let scratch = &MemoryScratch::unlimited();
-        let mut tallies = Vec::from_iter(
-            self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking, scratch)),
-        );
+        let mut tallies: Vec<_> =
+            self.log.policies.iter().map(|it| Measurements::new(it, &backtest.ranking, scratch)).collect();
         self.replay(progress, rejected, &mut |entry, event| {
             tallies[entry.policy as usize].record(event);
             Ok(())
@@ -236,8 +236,11 @@ impl<'p> OfflineRun<'p> {
         part: Range<usize>,
         sink: RowSink<'_>,
     ) -> Result<(), Abort> {
-        let (state, program) = (State::new(self)?, &set.policy.logic.program);
-        let (mut event, mut row, mut observations) = (Vec::new(), Vec::new(), Observations::default());
+        let state = State::new(self)?;
+        let program = &set.policy.logic.program;
+        let mut event = Vec::new();
+        let mut row = Vec::new();
+        let mut observations = Observations::default();
         let histories = self.histories.as_deref().unwrap_or_default();
         for index in part {
             let entry = &self.log.entries[index];

@@ -46,7 +46,8 @@ impl<'r> State<'r> {
     pub(super) fn schedule(&mut self, index: usize, action: &str) {
         let log = &self.run.log;
         let entry @ &Entry { at_us, known_us, label, .. } = &log.entries[index];
-        let (policy, (reads_labels, ttl_us)) = (log.policy(entry), self.visible[entry.policy as usize]);
+        let policy = log.policy(entry);
+        let (reads_labels, ttl_us) = self.visible[entry.policy as usize];
         let mut schedule =
             |due_us, task| self.tasks.push(Reverse((due_us, task != Task::Label, index, task)));
         if known_us != NEVER_US && (reads_labels || policy.event.is_fraud(log.labels.get(label))) {
@@ -67,10 +68,13 @@ impl<'r> State<'r> {
         while self.tasks.peek().is_some_and(|Reverse((due_us, ..))| *due_us <= now_us)
             && let Some(Reverse((due_us, _, index, task))) = self.tasks.pop()
         {
-            let (log, decided) = (&self.run.log, self.run.decision(index, Vec::new()));
+            let log = &self.run.log;
+            let decided = self.run.decision(index, Vec::new());
             let entry = &log.entries[index];
-            let (policy, label) = (log.policy(entry), log.labels.get(entry.label));
-            let (event, is_fraud) = (&policy.event, entry.known_us <= due_us && policy.event.is_fraud(label));
+            let policy = log.policy(entry);
+            let label = log.labels.get(entry.label);
+            let event = &policy.event;
+            let is_fraud = entry.known_us <= due_us && policy.event.is_fraud(label);
             self.sandbox.transaction(policy, due_us, |partitions, _| match task {
                 Task::Label => {
                     let column = event.label.expect("only a policy with a label column has labels");
@@ -81,9 +85,10 @@ impl<'r> State<'r> {
                         column,
                         label,
                     )?;
-                    match is_fraud && written.is_some() {
-                        true => ledgers::revoke_rewards(&policy.sources, partitions, &decided),
-                        false => Ok(()),
+                    if is_fraud && written.is_some() {
+                        ledgers::revoke_rewards(&policy.sources, partitions, &decided)
+                    } else {
+                        Ok(())
                     }
                 }
                 Task::FollowUp(number, action) => {

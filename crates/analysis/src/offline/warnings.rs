@@ -27,14 +27,16 @@ impl OfflineRun<'_> {
     }
 
     fn missing_data(&self, policy: &Policy) -> Vec<String> {
-        let (Policy { event, sources, logic, .. }, mut found) = (policy, Vec::new());
+        let Policy { event, sources, logic, .. } = policy;
+        let mut found = Vec::new();
         if !sources.lists.is_empty() {
-            let names = Vec::from_iter(sources.lists.iter().map(|list| list.name.as_str())).join(", ");
+            let names = sources.lists.iter().map(|list| list.name.as_str()).collect::<Vec<_>>().join(", ");
             found.push(format!("lists have only their `first` entries and those that rules add: {names}"));
         }
         for (number, entity) in sources.entities.iter().enumerate() {
             if let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) {
-                let (table, name) = (&self.catalog.table(table).name, &entity.name);
+                let table = &self.catalog.table(table).name;
+                let name = &entity.name;
                 found.push(format!("table {table} starts empty, so each {name} has the column defaults"));
             }
             for (history, path) in entity.histories.iter().enumerate() {
@@ -84,7 +86,9 @@ impl OfflineRun<'_> {
     }
 
     fn input_problems(&self, policy: &Policy) -> Vec<String> {
-        let (log, event, mut found) = (&self.log, &policy.event, Vec::new());
+        let log = &self.log;
+        let event = &policy.event;
+        let mut found = Vec::new();
         let own = || log.entries.iter().filter(|entry| std::ptr::eq(log.policy(entry), policy));
         let labeled = || own().filter(|entry| entry.label != 0);
         if !labeled().any(|entry| event.is_fraud(log.labels.get(entry.label))) && labeled().next().is_some() {

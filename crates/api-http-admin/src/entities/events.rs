@@ -96,7 +96,8 @@ async fn list(
     if !(1..=LIMIT_MAX).contains(&limit) {
         return Err(ApiError::parameter("limit", format!("expected a number from 1 to {LIMIT_MAX}")));
     }
-    let (from_us, to_us) = (filter.from.map_or(-i64::MAX, |it| it.0), filter.to.map_or(i64::MAX, |it| it.0));
+    let from_us = filter.from.map_or(-i64::MAX, |it| it.0);
+    let to_us = filter.to.map_or(i64::MAX, |it| it.0);
     if from_us > to_us {
         return Err(ApiError::parameter("from", "must not be later than `to`"));
     }
@@ -108,11 +109,13 @@ async fn list(
     let directory = Directory::new(&context, &caller).in_policy(filter.policy.as_deref())?;
     let (key, sources) = directory.resolve(&filter.entity_type, &filter.key)?;
     let mut warnings = directory.hidden_warnings(|source| source.name() == filter.entity_type);
-    let (mut policies, mut pages) = (Vec::new(), Vec::new());
+    let mut policies = Vec::new();
+    let mut pages = Vec::new();
     for source in distinct_events(&sources) {
         for partition in directory.partitions(source, std::slice::from_ref(&key)) {
-            let (policy, entity, start) =
-                ((&*source.policy).into(), source.name().into(), cursor.start(pages.len()));
+            let policy = (&*source.policy).into();
+            let entity = source.name().into();
+            let start = cursor.start(pages.len());
             let call = TimelineRead { policy, entity, key: key.clone(), start, from_us, limit, outcomes };
             let page = system::call(&context.router, Some(partition), call).await?;
             warnings.extend(source.index_warning().filter(|_| page.is_partial));
@@ -121,11 +124,14 @@ async fn list(
         }
     }
     let (events, next) = timeline::merge(pages, limit as usize);
-    let events = Vec::from_iter(events.into_iter().filter_map(|(stream, event)| {
-        let policy = policies[stream];
-        let item = explanation::past_event(policy, directory.registry.catalog(), &event)?;
-        Some(ScopedEvent { pack: policy.id.pack.clone(), policy: policy.id.name.clone(), stream, item })
-    }));
+    let events: Vec<_> = events
+        .into_iter()
+        .filter_map(|(stream, event)| {
+            let policy = policies[stream];
+            let item = explanation::past_event(policy, directory.registry.catalog(), &event)?;
+            Some(ScopedEvent { pack: policy.id.pack.clone(), policy: policy.id.name.clone(), stream, item })
+        })
+        .collect();
     let events = masked_for(&context, &directory.registry, &caller, events, "entity events").await?;
     Ok(Json(EntityEventPage {
         events: events

@@ -100,7 +100,7 @@ pub(crate) async fn search(
         }
     }
     let mut graph = search.finish();
-    let entities = Vec::from_iter(graph.nodes.iter().map(|node| (&*node.entity_type, &*node.key)));
+    let entities: Vec<_> = graph.nodes.iter().map(|node| (&*node.entity_type, &*node.key)).collect();
     let statuses = lists::read(&directory, &entities).await?;
     let is_reached = |source: &EntitySource| {
         source.policy.sources.entities.iter().any(|path| entities.iter().any(|(name, _)| *name == path.name))
@@ -109,6 +109,8 @@ pub(crate) async fn search(
     graph.complete = graph.warnings.is_empty();
     directory.sources.retain(is_reached);
     directory.audit(&directory.sources, "linked entities");
-    graph.nodes.iter_mut().zip(statuses).for_each(|(node, (status, _))| node.status = status);
+    for (node, (status, _)) in graph.nodes.iter_mut().zip(statuses) {
+        node.status = status;
+    }
     Ok(graph)
 }

@@ -53,7 +53,8 @@ pub(super) async fn read(
     if !directory.caller.privileges().has(Permission::Review) {
         return Ok(Vec::new());
     }
-    let (sources, mut call) = (rules_by_source(directory), MembershipsRead { entities: Vec::new() });
+    let sources = rules_by_source(directory);
+    let mut call = MembershipsRead { entities: Vec::new() };
     for (entity_type, key) in entities {
         let mut lookups = BTreeSet::new();
         for (source, rules) in sources.iter().filter(|(source, _)| source.name() == *entity_type) {
@@ -80,7 +81,7 @@ pub(super) fn masked(
     directory: &Directory<'_>,
     entries: Vec<ListMembership>,
 ) -> Result<Vec<ListMembership>, ApiError> {
-    let names = Vec::from_iter(entries.iter().map(|entry| entry.list.clone()));
+    let names: Vec<_> = entries.iter().map(|entry| entry.list.clone()).collect();
     let writes = |policy: &Policy| policy.sources.lists.iter().any(|list| names.contains(&list.name));
     masked_entries(directory.context, directory.caller, writes, entries, "list entry reasons")
 }
@@ -212,7 +213,9 @@ fn plan(
     effect: Option<ListEffect>,
     request: &EntityListRequest,
 ) -> Result<Plan, ApiError> {
-    let (all, mut plan, mut used) = (rules_by_source(directory), Plan::default(), BTreeSet::new());
+    let all = rules_by_source(directory);
+    let mut plan = Plan::default();
+    let mut used = BTreeSet::new();
     let is_chosen = |rule: &&ListRule| {
         effect.is_none_or(|effect| rule.effect == effect && rule.writable)
             && request.lists.as_ref().map_or(rule.default || effect.is_none(), |it| it.contains(&rule.list))
@@ -220,8 +223,8 @@ fn plan(
     for EntityIdentifier { entity_type, key: EntryText(key) } in &request.entities {
         directory.resolve(entity_type, key)?;
         let sources = all.iter().filter(|(source, _)| source.name() == entity_type);
-        let sources =
-            Vec::from_iter(sources.filter_map(|(source, rules)| Some((source, rules, source.key(key)?))));
+        let sources: Vec<_> =
+            sources.filter_map(|(source, rules)| Some((source, rules, source.key(key)?))).collect();
         let chosen =
             BTreeSet::from_iter(sources.iter().flat_map(|it| it.1).filter(is_chosen).map(|rule| &rule.list));
         if chosen.is_empty() {
@@ -301,16 +304,20 @@ async fn apply(
     }
     let Plan { entries, policies } = plan(directory, effect, &request)?;
     let until_us = request.expires_in.map(|duration| clock::wall_us().saturating_add(duration.0));
-    let (reason, author) = (request.reason, author_of(directory.caller, request.author));
+    let reason = request.reason;
+    let author = author_of(directory.caller, request.author);
     let template = ListEntry { entry: String::new(), until_us, reason, author, at_us: 0 };
-    let changes = Vec::from_iter(entries.into_iter().map(|(list, entries)| {
-        let (put, remove): (Vec<_>, Vec<_>) = entries.into_iter().partition(|(_, adds)| *adds);
-        let put = put.into_iter().map(|(entry, _)| ListEntry { entry, ..template.clone() }).collect();
-        ListChange { list, put, remove: remove.into_iter().map(|(entry, _)| entry).collect() }
-    }));
+    let changes: Vec<_> = entries
+        .into_iter()
+        .map(|(list, entries)| {
+            let (put, remove): (Vec<_>, Vec<_>) = entries.into_iter().partition(|(_, adds)| *adds);
+            let put = put.into_iter().map(|(entry, _)| ListEntry { entry, ..template.clone() }).collect();
+            ListChange { list, put, remove: remove.into_iter().map(|(entry, _)| entry).collect() }
+        })
+        .collect();
     let added = changes.iter().map(|change| change.put.len()).sum();
     let removed = system::call(&directory.context.router, None, ListsChange { changes }).await?;
-    let entities = Vec::from_iter(request.entities.iter().map(|it| (&*it.entity_type, &*it.key.0)));
+    let entities: Vec<_> = request.entities.iter().map(|it| (&*it.entity_type, &*it.key.0)).collect();
     let mut warnings = directory.hidden_warnings(|source| entities.iter().any(|it| it.0 == source.name()));
     let listings = read(directory, &entities).await?;
     for ((entity_type, key), (status, lists)) in entities.iter().zip(listings) {
@@ -319,7 +326,8 @@ async fn apply(
             Some(EntityStatus::Allowed) if effect != Some(ListEffect::Allow) => "allowed",
             _ => continue,
         };
-        let lists = Vec::from_iter(lists.iter().map(|it| format!("{} on {}", it.entry, it.list))).join(", ");
+        let lists =
+            lists.iter().map(|it| format!("{} on {}", it.entry, it.list)).collect::<Vec<_>>().join(", ");
         warnings.insert(format!("The {entity_type} {key} is still {state}. It matches {lists}."));
     }
     Ok(EntityListResult {

@@ -55,8 +55,8 @@ struct Directory<'a> {
 
 impl<'a> Directory<'a> {
     fn new(context: &'a HttpContext, caller: &'a Caller) -> Directory<'a> {
-        let (registry, may_see_personal) =
-            (context.router.registry(), caller.privileges().has(Permission::Personal));
+        let registry = context.router.registry();
+        let may_see_personal = caller.privileges().has(Permission::Personal);
         let all = EntitySource::all(registry.policies(), registry.catalog(), may_see_personal);
         let (sources, hidden) = all.into_iter().partition(|source| source.is_visible);
         Directory { context, caller, registry, sources, hidden }
@@ -77,7 +77,7 @@ impl<'a> Directory<'a> {
 
     /// Returns the sources of a type, of which there is at least one. `parameter` names the type in errors.
     fn of_type(&self, parameter: &str, name: &str) -> Result<Vec<EntitySource>, ApiError> {
-        let sources = Vec::from_iter(self.sources.iter().filter(|source| source.name() == name).cloned());
+        let sources: Vec<_> = self.sources.iter().filter(|source| source.name() == name).cloned().collect();
         if !sources.is_empty() {
             return Ok(sources);
         }
@@ -98,7 +98,7 @@ impl<'a> Directory<'a> {
     /// Returns the canonical key of an entity, and the sources that can have it.
     fn resolve(&self, entity_type: &str, key: &str) -> Result<(String, Vec<EntitySource>), ApiError> {
         let mut sources = self.of_type("type", entity_type)?;
-        let keys = Vec::from_iter(sources.iter().filter_map(|source| source.key(key)));
+        let keys: Vec<_> = sources.iter().filter_map(|source| source.key(key)).collect();
         // `007` stays as it is if any policy has string keys.
         let Some(canonical) = keys.iter().find(|it| *it == key).or(keys.first()) else {
             let path = sources.iter().find(|it| it.policy.stores_decisions()).unwrap_or(&sources[0]).path();
@@ -116,16 +116,18 @@ impl<'a> Directory<'a> {
     fn partitions(&self, source: &EntitySource, keys: &[String]) -> BTreeSet<u16> {
         let ring = self.context.router.ring();
         let home = |key: &String| ring.partition_of_value(&source.policy.key(source.entity, key)?);
-        match source.path().is_home {
-            true => keys.iter().filter_map(home).collect(),
-            false => (0..ring.partitions()).collect(),
+        if source.path().is_home {
+            keys.iter().filter_map(home).collect()
+        } else {
+            (0..ring.partitions()).collect()
         }
     }
 
     /// Returns a warning for each of the selected sources that the caller may not see.
     fn hidden_warnings(&self, is_selected: impl Fn(&EntitySource) -> bool) -> BTreeSet<String> {
         let warning = |source: &EntitySource| {
-            let (name, policy) = (source.name(), &source.policy.id.full_name);
+            let name = source.name();
+            let policy = &source.policy.id.full_name;
             format!("The {name} keys of {policy} are omitted, because they require the PERSONAL permission.")
         };
         self.hidden.iter().filter(|source| is_selected(source)).map(warning).collect()
@@ -174,7 +176,8 @@ struct EntityDeclaration {
     responses((status = 200, description = "The types.", body = EntityTypeList)),
 )]
 async fn types(State(context): State<Arc<HttpContext>>) -> Result<Json<EntityTypeList>, ApiError> {
-    let (registry, mut types) = (context.router.registry(), BTreeMap::new());
+    let registry = context.router.registry();
+    let mut types = BTreeMap::new();
     for source in EntitySource::all(registry.policies(), registry.catalog(), false) {
         let name = source.name().to_string();
         let known = types.entry(name.clone()).or_insert(EntityType { name, policies: vec![], lists: vec![] });
@@ -254,13 +257,15 @@ async fn show(
     QueryParams(EntityFilter { key, entity_type }): QueryParams<EntityFilter>,
 ) -> Result<Json<EntityList>, ApiError> {
     budget::offload_handler().await;
-    let (directory, wanted) = (Directory::new(&context, &caller), entity_type.as_deref());
+    let directory = Directory::new(&context, &caller);
+    let wanted = entity_type.as_deref();
     let mut warnings = directory.hidden_warnings(|source| wanted.is_none_or(|name| name == source.name()));
     let found = match wanted {
         Some(name) => vec![directory.resolve(name, &key)?],
         None => directory.types().into_iter().filter_map(|name| directory.resolve(name, &key).ok()).collect(),
     };
-    let (mut entities, mut has_data) = (Vec::new(), false);
+    let mut entities = Vec::new();
+    let mut has_data = false;
     for (key, sources) in found {
         let entity = summarize(&directory, key, &sources, &mut warnings).await?;
         let is_known = !entity.records.is_empty() || entity.lists.as_ref().is_some_and(|it| !it.is_empty());
@@ -286,7 +291,8 @@ async fn summarize(
     warnings: &mut BTreeSet<String>,
 ) -> Result<EntitySummary, ApiError> {
     let Directory { context, caller, registry, .. } = directory;
-    let (mut totals, mut records) = (EntityTotals::empty(), Vec::new());
+    let mut totals = EntityTotals::empty();
+    let mut records = Vec::new();
     for source in distinct_events(sources) {
         let call = source.scan(vec![key.clone()], SCAN_ROWS_MAX, Vec::new());
         for partition in directory.partitions(source, &call.keys) {
@@ -303,7 +309,9 @@ async fn summarize(
         warnings.extend(source.index_warning().filter(|_| history.is_partial));
         if crate::histories::has_data(&history) {
             let page = explanation::history(&source.policy, registry.catalog(), source.entity, &history);
-            let (pack, policy, description) = (page.pack, page.policy, page.description);
+            let pack = page.pack;
+            let policy = page.policy;
+            let description = page.description;
             records.push(EntityRecord { pack, policy, description, row: page.row, ledgers: page.ledgers });
         }
     }

@@ -56,7 +56,9 @@ impl StoredBacktests {
         changes: ChangeLog,
     ) -> String {
         let name = BacktestName { pack, id: random_secret() };
-        let (id, stored, mut all) = (name.id.clone(), self.clone(), self.0.lock());
+        let id = name.id.clone();
+        let stored = self.clone();
+        let mut all = self.0.lock();
         all.push_front((name.clone(), changes));
         all.truncate(BACKTESTS_MAX);
         runtime.spawn(async move {
@@ -170,7 +172,9 @@ async fn export(
     stored.get(&name)?;
     caller.audit_personal_read(format_args!("the changed decisions of a backtest of {}", name.pack));
     let disposition = format!("attachment; filename=\"{}-changes.csv\"", name.pack);
-    let ((sender, chunks), (end, events), filter) = (mpsc::channel(1), mpsc::channel(1), Arc::new(filter));
+    let (sender, chunks) = mpsc::channel(1);
+    let (end, events) = mpsc::channel(1);
+    let filter = Arc::new(filter);
     let send_pages = async move {
         let mut next = Some(0);
         while let Some(position) = next {
@@ -202,7 +206,8 @@ fn csv_line(change: &ChangedDecision) -> String {
         format!("{},{score},{}", csv_text(&side.action), csv_text(&side.rules.join(" ")))
     });
     let [event, currency, label] = [&change.event_id, &change.currency, &change.label].map(optional);
-    let (ChangedDecision { id, at, policy, fraud, .. }, entity) = (change, csv_text(&change.entity));
+    let ChangedDecision { id, at, policy, fraud, .. } = change;
+    let entity = csv_text(&change.entity);
     format!("{id},{event},{at},{policy},{entity},{amount},{currency},{label},{fraud},{before},{after}\r\n")
 }
 

@@ -77,7 +77,8 @@ async fn export(
 ) -> Result<Response, ApiError> {
     let pack = candidate(deployed_pack(&context, &pack)?.name, request.files)?;
     caller.audit_personal_read(format_args!("a training set of {}", pack.name));
-    let ((sender, chunks), period) = (mpsc::channel(4), period(request.since, request.until));
+    let (sender, chunks) = mpsc::channel(4);
+    let period = period(request.since, request.until);
     let out = ChunkWriter { sender, runtime: Handle::current(), buffer: Vec::new() };
     let events = start_job(&context, &lock, caller, move |job| {
         let result = job.export_training_set(&pack, request.policy.as_deref(), period, Box::new(out));

@@ -4,11 +4,16 @@ use super::exposition::Exposition;
 use tollgate_services::status::node_status::NodeStatus;
 
 pub(super) fn write(out: &mut Exposition, status: &NodeStatus) {
-    let (tables, tier) = (&status.storage.tables, &status.disk_tier);
+    let tables = &status.storage.tables;
+    let tier = &status.disk_tier;
     let mut rows = out.gauge("tollgate_table_disk_rows", "Rows of a table that are in the disk tier.");
-    tables.iter().for_each(|table| rows.sample(&[("table", &table.name)], table.disk_rows));
+    for table in tables.iter() {
+        rows.sample(&[("table", &table.name)], table.disk_rows);
+    }
     let mut bytes = out.gauge("tollgate_table_disk_bytes", "Uncompressed size of a table's rows on disk.");
-    tables.iter().for_each(|table| bytes.sample(&[("table", &table.name)], table.disk_bytes));
+    for table in tables.iter() {
+        bytes.sample(&[("table", &table.name)], table.disk_bytes);
+    }
     out.gauge("tollgate_disk_tier_bytes", "Size of the data files.").value(tier.bytes);
     out.gauge("tollgate_disk_tier_files", "Number of data files.").value(tier.files);
     out.gauge("tollgate_disk_tier_unflushed_bytes", "Memory used by rows that the next flush moves to disk.")

@@ -50,14 +50,18 @@ fn render(status: &NodeStatus, lags: &ConsumerLag, webhooks: &[WebhookStatus]) -
     tables(&mut out, &status.storage.tables);
     capacity::write(&mut out, status);
     replication(&mut out, &status.service.partitions);
-    status.cluster.iter().for_each(|report| cluster(&mut out, report));
+    for report in status.cluster.iter() {
+        cluster(&mut out, report);
+    }
     streams(&mut out, &status.storage);
     exports(&mut out, &status.exports);
     webhooks::write(&mut out, webhooks);
     kafka::write(&mut out, lags);
     log(&mut out, &status.log);
     snapshots(&mut out, status);
-    status.backup.iter().for_each(|status| backup(&mut out, status));
+    for status in status.backup.iter() {
+        backup(&mut out, status);
+    }
     if let Some(traces) = status.traces {
         let mut spans =
             out.counter("tollgate_spans_total", "Trace spans sent to the collector or dropped, by outcome.");
@@ -132,7 +136,9 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
         ("rejected", decided.rejected),
         ("fraud", decided.blocked),
     ];
-    outcomes.iter().for_each(|(outcome, count)| decisions.sample(&[("outcome", outcome)], count));
+    for (outcome, count) in outcomes.iter() {
+        decisions.sample(&[("outcome", outcome)], count);
+    }
     let mut hits = out.counter("tollgate_rule_hits_total", "Rule matches, by procedure and rule.");
     for procedure in &status.procedures {
         for rule in &procedure.rules {
@@ -152,7 +158,9 @@ fn calls(out: &mut Exposition, status: &CallStatus) {
 
 fn tables(out: &mut Exposition, tables: &[TableStatus]) {
     let mut rows = out.gauge("tollgate_table_rows", "Rows in a table, stream or view, in both tiers.");
-    tables.iter().for_each(|table| rows.sample(&[("table", &table.name)], table.rows));
+    for table in tables.iter() {
+        rows.sample(&[("table", &table.name)], table.rows);
+    }
     let mut bytes = out.gauge(
         "tollgate_table_bytes",
         "Memory used by a table, stream or view on this node, by kind: rows, tails (variable-length data) \
@@ -160,7 +168,9 @@ fn tables(out: &mut Exposition, tables: &[TableStatus]) {
     );
     for table in tables {
         let kinds = [("rows", table.row_bytes), ("tails", table.tail_bytes), ("indexes", table.index_bytes)];
-        kinds.iter().for_each(|(kind, count)| bytes.sample(&[("table", &table.name), ("kind", kind)], count));
+        for (kind, count) in kinds.iter() {
+            bytes.sample(&[("table", &table.name), ("kind", kind)], count);
+        }
     }
     let mut expired =
         out.counter("tollgate_ttl_expired_rows_total", "Rows deleted because their TTL expired.");

@@ -54,7 +54,8 @@ impl Builder<'_> {
 
     /// Splits a name into words, and appends a number if it is already in use.
     fn unique_words(&mut self, name: &str) -> Vec<String> {
-        let (mut candidate, mut number) = (words(name), 1);
+        let mut candidate = words(name);
+        let mut number = 1;
         while !self.names.insert(candidate.concat()) {
             number += 1;
             candidate = words(&format!("{name} {number}"));
@@ -77,7 +78,8 @@ impl Builder<'_> {
 
     fn add_procedure(&mut self, procedure: &Procedure) {
         let Procedure { name, parameters, .. } = procedure;
-        let (mut properties, mut required) = (Map::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
         let schemas = values::parameters(procedure);
         for (parameter, schema) in parameters.iter().zip(&schemas) {
             // `TABLE.update` takes its key twice by position, but only once by name.
@@ -91,9 +93,10 @@ impl Builder<'_> {
         let count_min =
             parameters.iter().rposition(|parameter| !parameter.omittable).map_or(0, |last| last + 1);
         let mut by_position = json!({ "type": "array", "minItems": count_min, "maxItems": parameters.len() });
-        match parameters.is_empty() {
-            true => by_position["items"] = json!({}),
-            false => by_position["prefixItems"] = schemas.into(),
+        if parameters.is_empty() {
+            by_position["items"] = json!({})
+        } else {
+            by_position["prefixItems"] = schemas.into()
         }
         let body = json!({
             "type": "object",
@@ -182,7 +185,8 @@ impl Builder<'_> {
         mut inputs: Vec<(usize, &Input)>,
         depth: usize,
     ) -> Value {
-        let (mut properties, mut required) = (Map::new(), Vec::new());
+        let mut properties = Map::new();
+        let mut required = Vec::new();
         while let Some(&(_, first)) = inputs.first().filter(|_| depth < DEPTH_MAX) {
             let field = &first.path[depth];
             // Several columns can read one field, as in `given(location)` and `location.country`.
@@ -255,7 +259,8 @@ fn replay_header() -> Value {
 
 /// Splits a name such as `ValidateEntry` or `CARDS.insert` into non-empty lowercase ASCII words.
 fn words(name: &str) -> Vec<String> {
-    let (mut spaced, mut previous) = (String::new(), ' ');
+    let mut spaced = String::new();
+    let mut previous = ' ';
     for letter in name.chars() {
         spaced.extend((previous.is_ascii_lowercase() && letter.is_ascii_uppercase()).then_some(' '));
         spaced.push(if letter.is_ascii_alphanumeric() { letter.to_ascii_lowercase() } else { ' ' });
@@ -272,7 +277,8 @@ mod tests {
     fn procedures_have_typed_parameters() {
         let mut document = json!({});
         add_operations(&mut document, &tollgate_metro::registry());
-        let (paths, schemas) = (document["paths"].as_object().unwrap(), &document["components"]["schemas"]);
+        let paths = document["paths"].as_object().unwrap();
+        let schemas = &document["components"]["schemas"];
         assert!(paths.keys().all(|path| !path.contains('@')), "system procedures must be omitted");
         assert_eq!(paths["/api/v1/procedures/ValidateEntry"]["post"]["operationId"], "call_validate_entry");
         let by_position = &schemas["ValidateEntryCall"]["properties"]["parameters"]["oneOf"][1];

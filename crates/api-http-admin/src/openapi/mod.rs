@@ -77,9 +77,10 @@ async fn show(
 /// Redirects browsers to the console, and returns the endpoint list to other clients.
 async fn root(Extension(routes): Extension<Arc<RouteTable>>, headers: HeaderMap) -> Response {
     let accepted = headers.get(header::ACCEPT).and_then(|kinds| kinds.to_str().ok()).unwrap_or_default();
-    match accepted.contains("text/html") {
-        true => Redirect::to(console::HOME).into_response(),
-        false => Html(endpoint_list(&routes)).into_response(),
+    if accepted.contains("text/html") {
+        Redirect::to(console::HOME).into_response()
+    } else {
+        Html(endpoint_list(&routes)).into_response()
     }
 }
 

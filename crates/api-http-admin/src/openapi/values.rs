@@ -62,7 +62,8 @@ pub(super) fn event_field(conversion: Conversion, column_type: Type, bounds: Inp
 /// Returns the schema of a response field. Actions and levels are not enumerated, so that deploying a rule
 /// with a new action does not break generated clients.
 pub(super) fn decision_field(field: OutputField, event: &EventTable) -> Value {
-    let (text, integer) = (json!({ "type": "string" }), json!({ "type": "integer" }));
+    let text = json!({ "type": "string" });
+    let integer = json!({ "type": "integer" });
     let list = json!({ "type": "array", "items": text });
     let (mut schema, is_nullable, description) = match field {
         OutputField::Value(index) => match event.parameters.get(index) {

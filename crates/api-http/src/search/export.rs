@@ -52,7 +52,8 @@ async fn export(
     QueryParams(filter): QueryParams<FilterParams>,
 ) -> Result<Response, ApiError> {
     budget::offload_handler().await;
-    let ((filter, warnings), registry) = (filter.resolve(&context, &caller)?, context.router.registry());
+    let (filter, warnings) = filter.resolve(&context, &caller)?;
+    let registry = context.router.registry();
     // A file has no place for warnings.
     if let Some(warning) = warnings.first() {
         return Err(invalid(
@@ -138,9 +139,10 @@ pub fn field(value: &Value) -> String {
         text.strip_prefix('-').is_some_and(|it| it.bytes().all(|it| b"0123456789.".contains(&it)));
     let is_formula = text.starts_with(['\t', '\r', '\n'])
         || text.trim_start().starts_with(['=', '+', '-', '@', '＝', '＋', '－', '＠']) && !is_negative;
-    match is_formula || text.contains(['"', ',', ';', '\t', '\r', '\n']) {
-        true => format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\"")),
-        false => text.clone(),
+    if is_formula || text.contains(['"', ',', ';', '\t', '\r', '\n']) {
+        format!("\"{}{}\"", if is_formula { "'" } else { "" }, text.replace('"', "\"\""))
+    } else {
+        text.clone()
     }
 }
 

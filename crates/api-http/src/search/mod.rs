@@ -82,7 +82,8 @@ async fn list(
     QueryParams(page): QueryParams<PageParams>,
 ) -> Result<Json<DecisionPage>, ApiError> {
     budget::offload_handler().await;
-    let (as_of, (mut filter, warnings)) = (iso(clock::wall_us()), filter.resolve(&context, &caller)?);
+    let as_of = iso(clock::wall_us());
+    let (mut filter, warnings) = filter.resolve(&context, &caller)?;
     let parse =
         |text| Position::parse(text).ok_or_else(|| invalid("cursor", "use the next_cursor of a response"));
     let cursor = page.cursor.as_deref().map(parse).transpose()?;
@@ -91,7 +92,8 @@ async fn list(
     let hits = search.next_page(page.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, DECISIONS_MAX)).await?;
     // Partitions are read at different times. After its read, a partition can still make decisions that are
     // older than the newest one in this page, so polling must not skip past the earliest read.
-    let (next, newest_us) = (search.cursor(), hits.first().map(|hit| hit.position.at_us));
+    let next = search.cursor();
+    let newest_us = hits.first().map(|hit| hit.position.at_us);
     let newest_us = newest_us.or(next.map(|_| search.read_us)).unwrap_or(0).min(search.read_us);
     Ok(Json(DecisionPage {
         as_of,

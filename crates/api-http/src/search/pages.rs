@@ -36,11 +36,12 @@ pub(super) struct Search {
 
 impl Search {
     pub(super) fn new(context: Arc<HttpContext>, filter: Filter, cursor: Option<Position>) -> Search {
-        let (registry, partitions) = (context.router.registry(), context.router.ring().partitions());
+        let registry = context.router.registry();
+        let partitions = context.router.ring().partitions();
         let custom = selected(&registry, &filter).filter(|policy| policy.trigger.is_custom_procedure);
         let kinds = custom.map(|policy| Some(PolicyName::from(&**policy))).chain([None]);
-        let sources =
-            Vec::from_iter(kinds.flat_map(|kind| (0..partitions).map(move |id| (id, kind.clone()))));
+        let sources: Vec<_> =
+            kinds.flat_map(|kind| (0..partitions).map(move |id| (id, kind.clone()))).collect();
         Search { context, filter, merge: Merge::new(sources.len(), cursor), sources, read_us: i64::MAX }
     }
 
@@ -51,7 +52,8 @@ impl Search {
 
     /// Returns the next `limit` matches, or fewer if the search ends or reaches its work limit.
     pub(super) async fn next_page(&mut self, limit: usize) -> Result<Vec<Hit>, ApiError> {
-        let (mut hits, mut work) = (Vec::new(), 0);
+        let mut hits = Vec::new();
+        let mut work = 0;
         // Matches are usually spread over the partitions. If they are not, the batches grow.
         let mut batch = limit / usize::from(self.context.router.ring().partitions()) + 2;
         loop {
@@ -68,7 +70,9 @@ impl Search {
 
     /// Continues the sources that have run out of matches, and returns their work.
     async fn probe(&mut self, limit: u32) -> Result<u32, ApiError> {
-        let (mut calls, mut handles, mut work) = (SystemCalls::new(&self.context.router), Vec::new(), 0);
+        let mut calls = SystemCalls::new(&self.context.router);
+        let mut handles = Vec::new();
+        let mut work = 0;
         for (source, before) in self.merge.starved() {
             let (partition, policy) = self.sources[source].clone();
             let probe = Probe { filter: self.filter.clone(), partition, before, limit, work: CALL_WORK };
@@ -81,7 +85,8 @@ impl Search {
         let mut results = calls.submit(RunOn::Owner).await?.results().await?;
         for (source, handle) in handles {
             let matches = results.take(handle)?;
-            (work, self.read_us) = (work + matches.work, self.read_us.min(matches.read_us));
+            work = work + matches.work;
+            self.read_us = self.read_us.min(matches.read_us);
             self.merge.supply(source, matches);
         }
         Ok(work)
@@ -125,14 +130,20 @@ fn summarize(
     let policy = policy.filter(|policy| policy.stores_decisions() || hit.event_id.is_some());
     let mut summary = explanation::summary(&hit.position.id, &decision, policy);
     match hit.event_id {
-        Some(id) => (summary.decision.id, summary.what) = (id, hit.description),
+        Some(id) => {
+            summary.decision.id = id;
+            summary.what = hit.description;
+        }
         None => summary.grounds = policy.and_then(|it| explanation::effective_reasons_for(it, &decision)),
     }
-    (summary.label, summary.is_fraud) = (hit.label, hit.is_fraud);
+    summary.label = hit.label;
+    summary.is_fraud = hit.is_fraud;
     if summary.label.is_some() && policy.is_none_or(|it| is_personal(registry, it, it.event.label)) {
-        match caller.privileges().has(Permission::Personal) {
-            true => caller.audit_personal_read(source),
-            false => (summary.label, summary.is_fraud) = (Some(STARS.to_string()), None),
+        if caller.privileges().has(Permission::Personal) {
+            caller.audit_personal_read(source)
+        } else {
+            summary.label = Some(STARS.to_string());
+            summary.is_fraud = None;
         }
     }
     Ok(summary)

@@ -80,7 +80,8 @@ impl FilterParams {
         context: &HttpContext,
         caller: &Caller,
     ) -> Result<(Filter, Vec<String>), ApiError> {
-        let (registry, mut warnings) = (context.router.registry(), BTreeSet::new());
+        let registry = context.router.registry();
+        let mut warnings = BTreeSet::new();
         // A policy's own name can contain a period.
         let may_be_qualified = |name: &&str| registry.policies().iter().all(|it| it.id.name != *name);
         let qualified = self.policy.as_deref().filter(may_be_qualified);
@@ -123,11 +124,13 @@ impl FilterParams {
             require(self.entity_type.is_none(), "entity_type", "specify the key in 'entity' too")?;
             return Ok((filter, Vec::new()));
         };
-        let (mut entities, mut types) = (Vec::new(), BTreeSet::new());
+        let mut entities = Vec::new();
+        let mut types = BTreeSet::new();
         for policy in selected(&registry, &filter) {
             for entity in &policy.sources.entities {
                 types.insert(entity.name.clone());
-                let (name, policy_name) = (&entity.name, &policy.id.full_name);
+                let name = &entity.name;
+                let policy_name = &policy.id.full_name;
                 if self.entity_type.as_ref().is_some_and(|wanted| wanted != name) {
                     continue;
                 } else if !caller.may_look_up(policy, registry.catalog(), name) {

@@ -146,13 +146,16 @@ async fn totals(
     QueryParams(groups): QueryParams<GroupParams>,
 ) -> Result<Json<TotalsReport>, ApiError> {
     budget::offload_handler().await;
-    let ((filter, mut warnings), now_us) = (filter.resolve(&context, &caller)?, clock::wall_us());
-    let ((query, by_policy), registry) = (groups.query(filter, now_us)?, context.router.registry());
+    let (filter, mut warnings) = filter.resolve(&context, &caller)?;
+    let now_us = clock::wall_us();
+    let (query, by_policy) = groups.query(filter, now_us)?;
+    let registry = context.router.registry();
     let is_custom = query.filter.policy.is_some()
         && selected(&registry, &query.filter).any(|policy| policy.trigger.is_custom_procedure);
-    let cells = match query.filter.has_totals() && !is_custom {
-        true => read_stored(&context, &query, now_us, &mut warnings).await?,
-        false => count_matches(&context, &query, &mut warnings).await?,
+    let cells = if query.filter.has_totals() && !is_custom {
+        read_stored(&context, &query, now_us, &mut warnings).await?
+    } else {
+        count_matches(&context, &query, &mut warnings).await?
     };
     let complete = warnings.is_empty();
     let policies = BTreeSet::from_iter(cells.iter().map(|cell| cell.policy)).into_iter();
@@ -166,7 +169,8 @@ async fn totals(
     }
     let rows = groups.into_iter().map(|((_, (policy, action, rule)), cells)| {
         let (pack, policy) = policy.map(split_name).unzip();
-        let (action, rule) = (query.by_action.then(|| action.to_string()), rule.map(String::from));
+        let action = query.by_action.then(|| action.to_string());
+        let rule = rule.map(String::from);
         let outcome = query.by_outcome.then(|| outcome_name(cells[0].outcome).to_string());
         TotalsRow {
             start: iso(cells[0].start_us),
@@ -205,11 +209,12 @@ impl GroupParams {
         let remedy =
             format!("the limit is {BUCKETS_MAX} buckets, so use a longer interval or a shorter range");
         require((to_us - from_us - 1) / interval_us < BUCKETS_MAX, "interval", remedy)?;
-        let groups = Vec::from_iter(self.group_by.iter().flat_map(|list| list.split(',')));
+        let groups: Vec<_> = self.group_by.iter().flat_map(|list| list.split(',')).collect();
         let remedy = format!("expected a comma-separated list of: {}", GROUPS.join(", "));
         require(groups.iter().all(|group| GROUPS.contains(group)), "group_by", remedy)?;
         let [by_policy, by_action, by_outcome, by_rule] = GROUPS.map(|group| groups.contains(&group));
-        let (filter, by_outcome) = (Filter { from_us, to_us, ..filter }, by_outcome || by_action);
+        let filter = Filter { from_us, to_us, ..filter };
+        let by_outcome = by_outcome || by_action;
         Ok((TotalsQuery { filter, interval_us, by_action, by_outcome, by_rule }, by_policy))
     }
 }
@@ -237,9 +242,11 @@ async fn read_stored(
         ));
     }
     let mut positions = vec![from_us.max(retained_us); context.router.ring().partitions().into()];
-    let (mut sum, mut is_complete) = (Cells::default(), true);
+    let mut sum = Cells::default();
+    let mut is_complete = true;
     while positions.iter().any(|from_us| *from_us < to_us) {
-        let (mut calls, mut handles) = (SystemCalls::new(&context.router), Vec::new());
+        let mut calls = SystemCalls::new(&context.router);
+        let mut handles = Vec::new();
         for (partition, &from_us) in (0..).zip(&positions).filter(|(_, from_us)| **from_us < to_us) {
             let call = TotalsRead { query: query.clone(), from_us, work: CALL_WORK };
             handles.push((partition, calls.add(Some(partition), &call)?));
@@ -249,7 +256,8 @@ async fn read_stored(
             let part = results.take(handle)?;
             sum.extend(cells::decode(&part.cells).map_err(internal)?);
             check_size(&sum)?;
-            (positions[usize::from(partition)], is_complete) = (part.to_us, is_complete && part.is_complete);
+            positions[usize::from(partition)] = part.to_us;
+            is_complete = is_complete && part.is_complete;
         }
     }
     if !is_complete {
@@ -263,7 +271,8 @@ async fn count_matches(
     query: &TotalsQuery,
     warnings: &mut Vec<String>,
 ) -> Result<Cells, ApiError> {
-    let (mut search, mut sum) = (Search::new(context.clone(), query.filter.clone(), None), Cells::default());
+    let mut search = Search::new(context.clone(), query.filter.clone(), None);
+    let mut sum = Cells::default();
     for _ in 0..PAGES_MAX {
         let hits = search.next_page(DECISIONS_MAX).await?;
         query.count_hits(context.router.registry().policies(), &hits, &mut sum).map_err(internal)?;
@@ -301,9 +310,10 @@ impl<'a> PolicyView<'a> {
                 return true;
             }
             let is_allowed = caller.privileges().has(Permission::Personal);
-            match is_allowed {
-                true => caller.audit_personal_read(format_args!("the totals of {name}")),
-                false => warnings.push(format!("the {what} of {name} require the PERSONAL permission")),
+            if is_allowed {
+                caller.audit_personal_read(format_args!("the totals of {name}"))
+            } else {
+                warnings.push(format!("the {what} of {name} require the PERSONAL permission"))
             }
             is_allowed
         };
@@ -326,7 +336,9 @@ fn split_name(full_name: &str) -> (String, String) {
 
 /// Returns the measures of a group.
 fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow {
-    let (mut row, mut counts, mut amounts) = (TotalsRow::default(), [0; 3], BTreeMap::<_, [i128; 3]>::new());
+    let mut row = TotalsRow::default();
+    let mut counts = [0; 3];
+    let mut amounts = BTreeMap::<_, [i128; 3]>::new();
     for cell in cells {
         match cell.measure {
             Measure::Decisions | Measure::Rule => {
@@ -336,7 +348,8 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
                 // The three sums are of all decisions, the labeled ones and the frauds.
                 let included = cell.is_fraud.map_or(1, |is_fraud| 2 + usize::from(is_fraud));
                 for (count, sum) in counts.iter_mut().zip(sums).take(included) {
-                    (*count, *sum) = (*count + cell.count, sum.saturating_add(cell.amount));
+                    *count = *count + cell.count;
+                    *sum = sum.saturating_add(cell.amount);
                 }
             }
             Measure::MissingField => *row.missing.entry(cell.name.to_string()).or_default() += cell.count,
@@ -347,7 +360,8 @@ fn sum(cells: &[Cell<'_>], views: &BTreeMap<&str, PolicyView<'_>>) -> TotalsRow 
     }
     let shows_labels = amounts.keys().all(|(policy, _)| views[policy].shows_labels);
     for ((name, currency), sums) in amounts.into_iter().filter(|((name, _), _)| views[name].shows_amounts) {
-        let ((pack, policy), [amount, labeled, fraud]) = (split_name(name), sums.map(number));
+        let (pack, policy) = split_name(name);
+        let [amount, labeled, fraud] = sums.map(number);
         let [labeled, fraud] = [labeled, fraud].map(|sum| views[name].shows_labels.then_some(sum));
         row.amounts.push(TotalsAmount {
             pack,

@@ -38,7 +38,8 @@ const SESSION: &[Entry] = &[
     }),
     // A query cannot modify its session, so `set_config` only accepts the current value.
     ("set_config", "text, text, boolean -> text", |cx, a| {
-        let (name, mut settings) = (a[0].as_str(), cx.viewer.settings.clone());
+        let name = a[0].as_str();
+        let mut settings = cx.viewer.settings.clone();
         let warning =
             settings.set(name, Some(a[1].as_str()), false).map_err(|error| SqlError::value(error.message))?;
         if warning.is_some() || settings.get(name) != cx.viewer.settings.get(name) {
@@ -97,7 +98,8 @@ const DEFINITIONS: &[Entry] = &[
     }),
     ("pg_get_constraintdef", "oid, boolean? -> text", |cx, a| {
         if let Some(check) = cx.check(a[0].integer()) {
-            let (sql, is_pretty) = (&check.definition.sql, a.get(1) == Some(&Datum::Boolean(true)));
+            let sql = &check.definition.sql;
+            let is_pretty = a.get(1) == Some(&Datum::Boolean(true));
             return Ok(if is_pretty { format!("CHECK ({sql})") } else { format!("CHECK (({sql}))") }.into());
         }
         let index = cx.relation(a[0].integer().saturating_sub(CONSTRAINT_OFFSET));

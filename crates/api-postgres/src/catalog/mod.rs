@@ -100,7 +100,9 @@ pub(crate) struct PgCatalog(Arc<CatalogContext>);
 
 impl PgCatalog {
     pub(crate) fn new(context: Arc<PostgresContext>, sessions: Arc<Sessions>, viewer: Viewer) -> PgCatalog {
-        let (registry, relations, storage) = (context.router.registry(), OnceLock::new(), OnceLock::new());
+        let registry = context.router.registry();
+        let relations = OnceLock::new();
+        let storage = OnceLock::new();
         PgCatalog(Arc::new(CatalogContext { context, sessions, registry, viewer, relations, storage }))
     }
 }

@@ -199,7 +199,8 @@ fn descriptions(relation: &Relation) -> impl Iterator<Item = Row> {
 
 fn indexes(cx: &CatalogContext) -> Vec<Row> {
     let rows = cx.indexes().map(|(relation, index)| {
-        let (count, zeros) = (index.keys.len() as i64, array(index.keys.iter().map(|_| 0)));
+        let count = index.keys.len() as i64;
+        let zeros = array(index.keys.iter().map(|_| 0));
         row! {
             indexrelid: relation.oid,
             indrelid: index.table_oid,

@@ -133,7 +133,8 @@ pub(super) fn cast(cx: &Arc<CatalogContext>, from: SqlType, to: &str) -> Option<
 
 /// Returns `to_regclass` or a similar function. Unlike the casts, these return NULL for an unknown name.
 pub(super) fn lookup(cx: &Arc<CatalogContext>, name: &str) -> Option<Function> {
-    let (cx, (type_name, ..)) = (cx.clone(), REFERENCE_TYPES[kind_named(name.strip_prefix("to_")?)?]);
+    let cx = cx.clone();
+    let (type_name, ..) = REFERENCE_TYPES[kind_named(name.strip_prefix("to_")?)?];
     let code = move |arguments: &[Datum]| Ok(resolve(&cx, type_name, &arguments[0]).ok().into());
     Some(Function::new(name, "text -> bigint", code).with_return_type(type_named(type_name)?))
 }

@@ -120,7 +120,8 @@ impl Attribute {
         };
         let description =
             column.personal.then_some("Personal data: masked for roles without the PERSONAL permission.");
-        let (name, is_nullable) = (column.postgres_name(), column.nullable);
+        let name = column.postgres_name();
+        let is_nullable = column.nullable;
         Attribute { name, type_oid, modifier, is_nullable, default, description }
     }
 
@@ -157,9 +158,10 @@ impl Relation {
 
     pub(super) fn index_definition(&self, is_short: bool) -> Option<String> {
         let index = self.index()?;
-        let (unique, schema) =
-            (if index.is_unique { "UNIQUE " } else { "" }, if is_short { "" } else { "public." });
-        let (name, table) = (quote_name(&self.name), quote_name(&index.table_name));
+        let unique = if index.is_unique { "UNIQUE " } else { "" };
+        let schema = if is_short { "" } else { "public." };
+        let name = quote_name(&self.name);
+        let table = quote_name(&index.table_name);
         Some(format!(
             "CREATE {unique}INDEX {name} ON {schema}{table} USING btree ({}){}",
             self.column_list(),
@@ -187,7 +189,8 @@ fn description(table: &TableDef) -> String {
 /// Returns the relation for a table, followed by the relations for its indexes.
 fn stored(catalog: &Catalog, id: TableId) -> Vec<Relation> {
     let table = catalog.table(id);
-    let (oid, name) = ((i64::from(id) + 1) * OIDS_PER_TABLE, table.postgres_name());
+    let oid = (i64::from(id) + 1) * OIDS_PER_TABLE;
+    let name = table.postgres_name();
     let attribute = |(at, column)| Attribute::stored(column, catalog.postgres_type(table, at));
     let attributes: Vec<Attribute> = table.visible().iter().enumerate().map(attribute).collect();
     let primary = table.primary_key.iter().map(|key| (key, Constraint::PrimaryKey));
@@ -270,7 +273,8 @@ impl CatalogContext {
     /// Returns the relations visible to the caller, sorted by OID.
     pub(super) fn relations(&self) -> &[Relation] {
         self.relations.get_or_init(|| {
-            let (catalog, privileges) = (self.registry.catalog(), self.viewer.caller.privileges());
+            let catalog = self.registry.catalog();
+            let privileges = self.viewer.caller.privileges();
             let is_readable = |id: &TableId| {
                 self.has_permission(Permission::SqlRead)
                     && !catalog.table(*id).is_internal()

@@ -63,7 +63,8 @@ fn is_admin(accounts: &Accounts, role: &str) -> bool {
 
 impl CatalogContext {
     fn as_routine(&self, registered: &RegisteredProcedure) -> Option<Routine> {
-        let (catalog, procedure) = (self.registry.catalog(), &registered.procedure);
+        let catalog = self.registry.catalog();
+        let procedure = &registered.procedure;
         let is_public = !procedure.internal && !procedure.name.starts_with('@') && !registered.is_retired();
         if !is_public
             || registered.default_procedure_table(catalog).is_some()
@@ -120,7 +121,8 @@ impl CatalogContext {
     /// Returns the visible users and roles. Administrators see all of them. Other users see only themselves
     /// and their own roles.
     pub(super) fn roles(&self) -> Vec<Role> {
-        let (accounts, sees_all) = (self.context.security.accounts(), self.has_permission(Permission::Admin));
+        let accounts = self.context.security.accounts();
+        let sees_all = self.has_permission(Permission::Admin);
         let user = |name: &str, roles: &[String], is_admin, can_log_in| Role {
             oid: role_oid(name, true),
             name: name.to_string(),

@@ -44,11 +44,14 @@ fn malformed(message: impl Into<String>) -> Error {
 
 impl Decoder {
     pub(crate) fn new(options: CopyOptions, columns: &[Column], zone: TimeZone) -> Result<Decoder> {
-        let mut fields = Vec::from_iter(columns.iter().map(|column| Field {
-            name: column.name.clone(),
-            oid: types::field(column).type_oid,
-            is_null: [true, false],
-        }));
+        let mut fields: Vec<_> = columns
+            .iter()
+            .map(|column| Field {
+                name: column.name.clone(),
+                oid: types::field(column).type_oid,
+                is_null: [true, false],
+            })
+            .collect();
         for (names, is_quoted) in [(&options.force_not_null, false), (&options.force_null, true)] {
             for name in names {
                 let field = fields.iter_mut().find(|field| field.name.eq_ignore_ascii_case(name));
@@ -92,7 +95,8 @@ impl Decoder {
                 return self.check_incomplete(is_last).map(|()| None);
             };
             let record = &self.buffer[self.start..][..length];
-            (self.start, self.scanned) = (self.start + length, 0);
+            self.start = self.start + length;
+            self.scanned = 0;
             let row = if is_binary {
                 self.line += usize::from(!self.expects_header);
                 self.has_ended = record == super::BINARY_TRAILER;
@@ -132,9 +136,10 @@ impl Decoder {
     fn binary_length(&self) -> Option<usize> {
         let data = &self.buffer[self.start..];
         let mut reader = Reader(data);
-        let values = match self.expects_header {
-            true => usize::from(BINARY_HEADER.starts_with(reader.bytes(SIGNATURE_BYTES, "").ok()?)),
-            false => Some(reader.int16("").ok()? as usize).filter(|it| *it == self.fields.len()).unwrap_or(0),
+        let values = if self.expects_header {
+            usize::from(BINARY_HEADER.starts_with(reader.bytes(SIGNATURE_BYTES, "").ok()?))
+        } else {
+            Some(reader.int16("").ok()? as usize).filter(|it| *it == self.fields.len()).unwrap_or(0)
         };
         (0..values).try_for_each(|_| reader.value("").map(drop)).ok()?;
         Some(data.len() - reader.0.len())
@@ -149,7 +154,8 @@ impl Decoder {
             return Ok(Vec::new());
         }
         let mut reader = Reader(record);
-        let (found, expected) = (reader.int16("row")?, self.fields.len());
+        let found = reader.int16("row")?;
+        let expected = self.fields.len();
         if found as usize != expected {
             return Err(self.locate(malformed(format!("expected {expected} fields, found {found}")), None));
         }
@@ -323,7 +329,8 @@ mod tests {
 
     fn decode(options: &str, data: &[u8], piece: usize) -> Result<Vec<Vec<Datum>>> {
         let (options, columns) = setup(options);
-        let (mut decoder, mut rows) = (Decoder::new(options, &columns, TimeZone::UTC)?, Vec::new());
+        let mut decoder = Decoder::new(options, &columns, TimeZone::UTC)?;
+        let mut rows = Vec::new();
         for piece in data.chunks(piece).chain([&[][..]]) {
             decoder.push(piece);
             while let Some(row) = decoder.next_row(piece.is_empty())? {

@@ -33,7 +33,8 @@ fn accept_value(tokens: &mut Tokens<'_>, values: &[&str]) -> bool {
 
 /// Parses column names, with or without enclosing parentheses.
 pub(crate) fn column_list(tokens: &mut Tokens<'_>) -> Result<Vec<String>> {
-    let (is_enclosed, mut names) = (tokens.accept("("), Vec::new());
+    let is_enclosed = tokens.accept("(");
+    let mut names = Vec::new();
     while names.is_empty() || names.len() < tollgate_sql::limits::COLUMNS_MAX && tokens.accept(",") {
         names.push(take_value(tokens, "a column name")?);
     }
@@ -90,7 +91,9 @@ impl CopyOptions {
 
     /// Rejects options that do not apply to the format or that make the data ambiguous.
     fn check(&self) -> Result<()> {
-        let (is_csv, delimiter, null) = (self.format == CopyFormat::Csv, self.delimiter(), self.null());
+        let is_csv = self.format == CopyFormat::Csv;
+        let delimiter = self.delimiter();
+        let null = self.null();
         let is_forced = self.quotes_all || !self.force_null.is_empty() || !self.force_not_null.is_empty();
         let has_text_option = self.has_header || self.delimiter.is_some() || self.null.is_some();
         let is_special =

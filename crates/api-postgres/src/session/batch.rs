@@ -84,8 +84,8 @@ impl PendingBatch {
     }
 
     fn reserve(&mut self, bytes: usize) -> Result<()> {
-        let (count_max, bytes_max) =
-            (limits::POSTGRES_BATCH_STATEMENTS_MAX, limits::POSTGRES_BATCH_BYTES_MAX);
+        let count_max = limits::POSTGRES_BATCH_STATEMENTS_MAX;
+        let bytes_max = limits::POSTGRES_BATCH_BYTES_MAX;
         if self.entries.count > count_max || self.entries.memory.bytes() + bytes > bytes_max {
             let message = format!(
                 "a batch cannot exceed {count_max} statements or {} MiB; split it (in pandas, set chunksize) \
@@ -245,7 +245,8 @@ impl Session {
         };
         self.has_committed = mode == BatchMode::Commit;
         let answered = batch.entries.count - batch.unanswered.len();
-        let (mut results, zone) = (results.into_iter().skip(answered), self.settings.time_zone());
+        let mut results = results.into_iter().skip(answered);
+        let zone = self.settings.time_zone();
         for (execution, position) in batch.unanswered.drain(..).zip(answered..) {
             let Execution { statement, portal, formats, rows_max, held_replies } = execution;
             if let Some(mut cursor) = self.handle_result(&statement.command, results.next()) {
@@ -260,7 +261,8 @@ impl Session {
             self.link.replies.0.extend(held_replies);
             self.link.flush_if_full().await?;
         }
-        (batch.acknowledged_statements, batch.is_flush_requested) = (None, false);
+        batch.acknowledged_statements = None;
+        batch.is_flush_requested = false;
         self.batch = (mode == BatchMode::Trial).then_some(batch);
         Ok(())
     }
@@ -269,9 +271,10 @@ impl Session {
     /// of all result sets that have the described columns. The client is warned about any others.
     fn described_result(&mut self, call: &Statement, results: Vec<StatementResult>) -> Vec<StatementResult> {
         let mut result = ResultSet { columns: call.columns.clone().unwrap_or_default(), rows: Vec::new() };
-        let (mut memory, mut omitted) = (self.context.memory_pool.reservation(), 0);
+        let mut memory = self.context.memory_pool.reservation();
+        let mut omitted = 0;
         let shape =
-            |set: &ResultSet| Vec::from_iter(set.columns.iter().map(|it| (it.name.clone(), it.sql_type)));
+            |set: &ResultSet| set.columns.iter().map(|it| (it.name.clone(), it.sql_type)).collect::<Vec<_>>();
         for next in results {
             let StatementResult::Rows { rows, memory: reserved, .. } = next else { continue };
             memory.force_resize(memory.bytes() + reserved.bytes());
@@ -305,7 +308,7 @@ impl Session {
         let first = &batch.statements[0];
         let is_single = batch.entries.count == 1;
         if batch.kind != Kind::Data || is_single && batch.trial.is_none() && first.columns.is_none() {
-            let texts = Vec::from_iter(batch.statements.iter().map(|it| PendingBatch::text_of(it)));
+            let texts: Vec<_> = batch.statements.iter().map(|it| PendingBatch::text_of(it)).collect();
             let arguments = Arguments {
                 values: batch.entries.first(),
                 types: first.sql_types.clone(),

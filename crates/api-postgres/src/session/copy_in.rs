@@ -75,7 +75,8 @@ impl Session {
         let columns =
             self.describe_sql(&select, Vec::new()).await.map_err(unlocated)?.columns.unwrap_or_default();
         let list = quoted(columns.iter().map(|column| &column.name));
-        let parameters = Vec::from_iter((1..=columns.len()).map(|number| format!("${number}"))).join(", ");
+        let parameters =
+            (1..=columns.len()).map(|number| format!("${number}")).collect::<Vec<_>>().join(", ");
         let mut copy = CopyIn {
             is_simple: false,
             table: table.to_string(),

@@ -171,8 +171,8 @@ impl Session {
 
     async fn execute_locally(&mut self, sql: &Sql, arguments: Arguments) -> Result<Vec<StatementResult>> {
         let request = self.request(sql, arguments);
-        let (cancellation, cancel_request) =
-            (request.cancellation.clone(), self.registration.cancellation.notified());
+        let cancellation = request.cancellation.clone();
+        let cancel_request = self.registration.cancellation.notified();
         self.registration
             .update(|activity| (activity.state, activity.statement_us) = ("active", Some(clock::wall_us())));
         let disconnect = self.link.disconnect();

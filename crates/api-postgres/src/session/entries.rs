@@ -62,7 +62,8 @@ impl Entries {
 
 pub(super) fn decode(chunk: &[u8]) -> Vec<BatchEntry> {
     const VALID: &str = "chunks are written by `Entries::push`";
-    let (mut from, mut entries) = (Cursor::new(chunk), Vec::new());
+    let mut from = Cursor::new(chunk);
+    let mut entries = Vec::new();
     while !from.is_empty() {
         entries.push((from.i64("entry").expect(VALID) as usize, codec::read_values(&mut from).expect(VALID)));
     }

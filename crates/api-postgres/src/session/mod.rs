@@ -155,7 +155,8 @@ impl Session {
         };
         let user = caller.name().map_or_else(|| name("user"), str::to_string);
         let settings = Settings::new(&user, caller.privileges().has(Permission::Admin));
-        let (address, started_us) = (slot.peer, clock::wall_us());
+        let address = slot.peer;
+        let started_us = clock::wall_us();
         let activity = Activity {
             user,
             application: String::new(),
@@ -290,7 +291,8 @@ impl Session {
 
     /// Ends the implicit transaction, if any, and sends `ReadyForQuery`.
     async fn ready(&mut self) -> io::Result<()> {
-        (self.is_skipping, self.has_committed) = (false, false);
+        self.is_skipping = false;
+        self.has_committed = false;
         if !self.transaction.is_open() {
             self.portals.retain(|_, portal| portal.is_held);
             self.settings.end_transaction();
@@ -359,7 +361,8 @@ impl Session {
                 "cannot insert multiple commands into a prepared statement",
             ));
         }
-        let (offset, mut description) = (text[..at.start].chars().count(), Description::default());
+        let offset = text[..at.start].chars().count();
+        let mut description = Description::default();
         if let Command::Query(sql)
         | Command::Change { sql, .. }
         | Command::Copy { query: sql, .. }
@@ -398,7 +401,8 @@ impl Session {
     fn bind(&mut self, bind: Bind<'_>) -> Result<()> {
         let statement =
             self.statements.get(bind.statement).ok_or_else(|| unknown_statement(bind.statement))?.clone();
-        let (given, needed) = (bind.values.len(), statement.parameter_types.len());
+        let given = bind.values.len();
+        let needed = statement.parameter_types.len();
         if given != needed {
             let message = format!(
                 "Bind message supplies {given} parameters, but the prepared statement requires {needed}"
@@ -409,7 +413,9 @@ impl Session {
         if let Some(columns) = &statement.columns {
             bind.result_formats.check(columns.len(), "columns")?;
         }
-        let (mut values, mut value_bytes, zone) = (Vec::new(), 0, self.settings.time_zone());
+        let mut values = Vec::new();
+        let mut value_bytes = 0;
+        let zone = self.settings.time_zone();
         for (position, (bytes, oid)) in bind.values.iter().zip(&statement.parameter_types).enumerate() {
             if types::sql_type_of(*oid).element().is_some() {
                 // An array element takes at least two bytes, and the decoded array grows by doubling.
@@ -472,7 +478,8 @@ impl Session {
                 values.truncate(statement.sql_types.len());
                 let called = self.call_unbatched(&statement, &values).await?;
                 if called.is_none() && self.is_batched(&statement.command)? {
-                    let (portal, held_replies) = (name.to_string(), Vec::new());
+                    let portal = name.to_string();
+                    let held_replies = Vec::new();
                     let state = self.record(
                         batch::Execution { statement, portal, formats, rows_max, held_replies },
                         &values,

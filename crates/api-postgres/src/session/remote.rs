@@ -248,9 +248,12 @@ impl Session {
                 }
             });
         }
-        Ok(Result::from_iter(results).map_err(|error| match has_written {
-            true => Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)")),
-            false => error,
+        Ok(Result::from_iter(results).map_err(|error| {
+            if has_written {
+                Error::new(code::COMPLETION_UNKNOWN, format!("{error} (all statements are committed)"))
+            } else {
+                error
+            }
         }))
     }
 
@@ -293,7 +296,8 @@ impl Session {
     ) -> io::Result<()> {
         let cluster = context.cluster.clone().expect("only a cluster has channels");
         let Client { stream, slot, identity, .. } = client;
-        let (security, origin) = (&context.security, Origin::new("postgres", identity.address.ip()));
+        let security = &context.security;
+        let origin = Origin::new("postgres", identity.address.ip());
         let caller = identity
             .user
             .as_deref()
@@ -335,7 +339,8 @@ impl Session {
             if cluster.is_open(&channel) {
                 let work = async {
                     session.check_caller().and(restored)?;
-                    let (batch, is_read_only) = (batch.transpose()?, statement.is_read_only);
+                    let batch = batch.transpose()?;
+                    let is_read_only = statement.is_read_only;
                     session.run_locally(mode, &sql, Arguments { values, types, batch, is_read_only }).await
                 };
                 outcome = Some(

@@ -132,7 +132,8 @@ impl Cursor {
         options: &CopyOptions,
         zone: &TimeZone,
     ) -> Outcome {
-        let (is_binary, count) = (options.format == CopyFormat::Binary, self.rows.len());
+        let is_binary = options.format == CopyFormat::Binary;
+        let count = self.rows.len();
         link.replies.copy_response(
             b'H',
             if is_binary { Format::Binary } else { Format::Text },

@@ -87,7 +87,9 @@ impl Session {
                 self.send_all(cursor).await?;
             }
         }
-        self.copy_in.iter_mut().for_each(|copy| copy.is_simple = true);
+        for copy in self.copy_in.iter_mut() {
+            copy.is_simple = true;
+        }
         Ok(())
     }
 
@@ -139,7 +141,8 @@ impl Session {
                  separately";
             return Err(Error::new(code::NOT_SUPPORTED, message).into());
         }
-        let (start, end) = (inner[0].0.start, inner[inner.len() - 1].0.end);
+        let start = inner[0].0.start;
+        let end = inner[inner.len() - 1].0.end;
         let sql = Sql { text: text[start..end].to_string(), offset: text[..start].chars().count() };
         let mut results = self.run_sql(&sql, Arguments::default()).await?.into_iter();
         self.has_committed = true;
@@ -173,7 +176,9 @@ impl Session {
             }
             Some(StatementResult::Change { rows, .. }) => rows,
             Some(StatementResult::SchemaChange { warnings }) => {
-                warnings.iter().for_each(|warning| self.link.replies.warning(code::WARNING, warning));
+                for warning in warnings.iter() {
+                    self.link.replies.warning(code::WARNING, warning);
+                }
                 0
             }
             _ => 0,
@@ -303,7 +308,9 @@ impl Session {
                 if !self.transaction.is_open() {
                     self.portals.retain(|_, portal| portal.is_held);
                 }
-                outcome.warning.into_iter().for_each(|(code, text)| self.link.replies.warning(code, text));
+                for (code, text) in outcome.warning {
+                    self.link.replies.warning(code, text);
+                }
                 outcome.tag
             }
             Command::NoOp(tag) => tag,

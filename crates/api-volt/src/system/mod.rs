@@ -145,7 +145,9 @@ impl SystemCalls {
                 self.sink.send(encode_response(handle, outcome), &[Arrival::one(received_us)])
             }
             Dispatch::Deferred(slow) => {
-                let (state, local, sink) = (self.scope.state.clone(), self.scope.local, self.sink.clone());
+                let state = self.scope.state.clone();
+                let local = self.scope.local;
+                let sink = self.sink.clone();
                 let caller = caller.clone();
                 tokio::spawn(offload::task(async move {
                     let request =

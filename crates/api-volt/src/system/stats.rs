@@ -67,7 +67,8 @@ pub(super) async fn respond(
 
 /// Sends this node's statistics to a peer, which has already authorized the caller.
 pub async fn serve_peer_statistics(state: Arc<SystemState>, stream: Stream) -> anyhow::Result<()> {
-    let (mut link, slots) = (Link::new(stream), state.context.sql.slots.clone());
+    let mut link = Link::new(stream);
+    let slots = state.context.sql.slots.clone();
     let request = tokio::time::timeout(PEER_REQUEST_TIMEOUT, link.receive_json()).await??;
     Ok(link.send_json(&slots.run(move || gather(&state, request)).await?).await?)
 }
@@ -282,8 +283,10 @@ fn latency(recent: &RecentLatency) -> LatencyStats {
 
 fn connection(metrics: &ConnectionMetrics) -> ConnectionStats {
     let get = |counter: &std::sync::atomic::AtomicU64| counter.load(Ordering::Relaxed);
-    let (calls, bytes) = (get(&metrics.calls_read), get(&metrics.bytes_read));
-    let (made, written) = (get(&metrics.replies_made), get(&metrics.replies_written));
+    let calls = get(&metrics.calls_read);
+    let bytes = get(&metrics.bytes_read);
+    let made = get(&metrics.replies_made);
+    let written = get(&metrics.replies_written);
     let calls_waiting = calls.saturating_sub(made);
     ConnectionStats {
         connection_id: metrics.id,

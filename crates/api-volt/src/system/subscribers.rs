@@ -142,7 +142,8 @@ mod tests {
     }
 
     fn procedures(name: &str) -> Arc<Vec<ProcedureInfo>> {
-        let (name, routing) = (name.to_string(), Routing::Everywhere);
+        let name = name.to_string();
+        let routing = Routing::Everywhere;
         Arc::new(vec![ProcedureInfo { name, read_only: true, routing, params: Vec::new() }])
     }
 

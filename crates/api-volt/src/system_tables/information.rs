@@ -103,9 +103,12 @@ fn node_properties(node: &NodeInfo, cluster: &ClusterInfo, now_ms: i64) -> Vec<(
 /// Formats a duration as VoltDB consoles expect, for example `1 days 01:01:01.001`.
 fn uptime(ms: i64) -> String {
     let ms = ms.max(0);
-    let (seconds, ms) = (ms / 1000, ms % 1000);
-    let (minutes, seconds) = (seconds / 60, seconds % 60);
-    let (hours, minutes) = (minutes / 60, minutes % 60);
+    let seconds = ms / 1000;
+    let ms = ms % 1000;
+    let minutes = seconds / 60;
+    let seconds = seconds % 60;
+    let hours = minutes / 60;
+    let minutes = minutes % 60;
     format!("{} days {:02}:{minutes:02}:{seconds:02}.{ms:03}", hours / 24, hours % 24)
 }
 

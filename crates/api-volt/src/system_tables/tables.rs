@@ -85,9 +85,9 @@ impl ResultTables {
         self.with_header(&header, |table| {
             for values in rows {
                 table.row(|r| {
-                    values.iter().for_each(|value| {
+                    for value in values.iter() {
                         r.put_value(value);
-                    });
+                    }
                 });
             }
         })

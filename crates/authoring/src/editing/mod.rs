@@ -111,7 +111,8 @@ pub fn apply(files: &mut Files, policy: &str, edit: &PolicyEdit) -> Result<(), E
         Some(text) => PolicyFile::parse(source.file, text).map_err(EditError::Layout)?,
         None => source,
     };
-    let (file, text) = (source.file.to_string(), edit.apply(&source).map_err(EditError::Invalid)?);
+    let file = source.file.to_string();
+    let text = edit.apply(&source).map_err(EditError::Invalid)?;
     PolicyFile::parse(&file, &text).map_err(EditError::Layout)?;
     files.insert(file, text);
     Ok(())
@@ -176,7 +177,8 @@ fn delete_rule(source: &PolicyFile<'_>, name: &str) -> Result<String, String> {
     if PolicyFile::parse(source.file, &source.text[lines.clone()])?.document.len() > 1 {
         return Err(format!("other sections interrupt rule {name}; edit {} instead", source.file));
     }
-    let (above, below) = (source.previous_line(lines.start), lines.end..source.line_end(lines.end));
+    let above = source.previous_line(lines.start);
+    let below = lines.end..source.line_end(lines.end);
     if above.trim().is_empty() && source.text[below].trim().is_empty() {
         lines.start -= above.len();
     }
@@ -189,7 +191,8 @@ fn declare(
     name: &str,
     field: &str,
 ) -> Result<String, String> {
-    let (declared, field) = (source.document.get(section), quote(field));
+    let declared = source.document.get(section);
+    let field = quote(field);
     check_new_name(kind, name, declared.is_some_and(|all| all.get(name).is_some()))?;
     let key = if kind == "list" { "of" } else { "column" };
     Ok(match declared {

@@ -183,14 +183,15 @@ fn read_only_rules(source: &PolicyFile<'_>, policy: &Policy) -> Vec<RuleOutline>
 
 pub(super) fn editable_rules(source: &PolicyFile<'_>, findings: &[Diagnostic]) -> Vec<RuleOutline> {
     let text = source.text;
-    let line_starts = Vec::from_iter([0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)));
+    let line_starts: Vec<_> = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1)).collect();
     let located = findings.iter().filter(|finding| finding.file == source.file).filter_map(|finding| {
         let start = *line_starts.get(finding.line.checked_sub(1)?)?;
         let mut rest = text[start..].chars();
         let character = rest.nth(finding.column.checked_sub(1)?)?;
         Some((text.len() - rest.as_str().len() - character.len_utf8(), finding))
     });
-    let (located, editable) = (Vec::from_iter(located), RuleFields::default().entries().map(|(key, _)| key));
+    let located = Vec::from_iter(located);
+    let editable = RuleFields::default().entries().map(|(key, _)| key);
     let describe = |table: &Table| {
         let lines = source.lines_of(table);
         let name_at = table.get("name").and_then(Item::span).map_or(lines.start, |span| span.start);
@@ -220,8 +221,8 @@ const OTHER_KEYS_MAX: usize = 16;
 /// Converts a file offset to a position within a value of a rule.
 fn locate(text: &str, table: &Table, at: usize, finding: &Diagnostic) -> RuleFinding {
     let found = table.iter().find_map(|(key, item)| {
-        let (span, value) =
-            (item.span().filter(|span| span.contains(&at))?, item.as_str().unwrap_or_default());
+        let span = item.span().filter(|span| span.contains(&at))?;
+        let value = item.as_str().unwrap_or_default();
         let is_multiline = ["'''", "\"\"\""].iter().any(|quotes| text[span.clone()].starts_with(quotes));
         // The compiler adds the offset in the decoded string to the position after the opening quotes.
         let offset = (at - span.start).saturating_sub(if is_multiline { 3 } else { 1 });

@@ -85,11 +85,13 @@ impl<'a> PolicyFile<'a> {
             let all = self.text.get(gap).unwrap_or_default().lines().filter_map(|line| line.split_once('#'));
             all.flat_map(|(_, comment)| ["#", comment, "\n"]).collect::<String>()
         };
-        let (mut sections, mut copied) = (String::new(), lines.start);
+        let mut sections = String::new();
+        let mut copied = lines.start;
         for rule in array {
             sections += "\n[[rule]]\n";
             for (keys, value) in rule.as_inline_table()?.get_values() {
-                let (key, span) = (Vec::from_iter(keys.iter().map(|key| key.display_repr())), value.span()?);
+                let key: Vec<_> = keys.iter().map(|key| key.display_repr()).collect();
+                let span = value.span()?;
                 sections += &comments(copied..span.start);
                 copied = copied.max(span.end);
                 sections += &format!("{} = {}\n", key.join("."), &self.text[span]);

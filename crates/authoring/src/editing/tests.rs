@@ -32,7 +32,7 @@ fn rules(text: &str) -> Vec<(RuleFields, Files)> {
 }
 
 fn sorted_lines(text: &str) -> Vec<&str> {
-    let mut lines = Vec::from_iter(text.lines().filter(|line| !line.is_empty()));
+    let mut lines: Vec<_> = text.lines().filter(|line| !line.is_empty()).collect();
     lines.sort_unstable();
     lines
 }
@@ -70,7 +70,8 @@ fn check_edits(text: &str, rule: &RuleFields, from: Index, to: Index) {
     let original = rules(text);
     let name_at = |rules: &[(RuleFields, Files)], at: usize| rules.get(at).map(|(rule, _)| rule.name.clone());
 
-    let (mut model, at) = (original.clone(), to.index(original.len() + 1));
+    let mut model = original.clone();
+    let at = to.index(original.len() + 1);
     let added =
         edited(text, PolicyEdit::AddRule { rule: rule.clone(), before: name_at(&model, at) }).unwrap();
     model.insert(at, (rule.clone(), Files::new()));

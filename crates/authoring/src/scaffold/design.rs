@@ -75,7 +75,8 @@ struct Builder<'a> {
 
 impl Design {
     pub(super) fn new(file: FileProfile, roles: Roles) -> Design {
-        let (names, warnings) = (Names::default(), Vec::new());
+        let names = Names::default();
+        let warnings = Vec::new();
         let mut builder = Builder { file: &file, roles: &roles, columns: Vec::new(), names, warnings };
         builder.columns = (0..file.columns.len()).map(|index| builder.column(index)).collect();
         let id = match roles.id {
@@ -84,10 +85,10 @@ impl Design {
         };
         let id = Column { is_required: true, is_personal: false, ..id };
         let time = Column { is_required: true, is_personal: false, ..builder.time() };
-        let entities = Vec::from_iter(roles.entities.iter().map(|index| builder.entity(*index, &id.name)));
+        let entities: Vec<_> = roles.entities.iter().map(|index| builder.entity(*index, &id.name)).collect();
         let amount = roles.amount.map(|index| builder.amount(index));
         let currency_column = roles.currency_column.map(|index| builder.source(index, TEXT));
-        let others = Vec::from_iter((0..file.columns.len()).filter_map(|index| builder.other(index)));
+        let others: Vec<_> = (0..file.columns.len()).filter_map(|index| builder.other(index)).collect();
         let Builder { names, mut warnings, .. } = builder;
         if file.malformed_rows > 0 {
             warnings.push(format!("skipped {}", counted(file.malformed_rows, "malformed row")));
@@ -130,7 +131,9 @@ impl Builder<'_> {
     fn take(&mut self, index: usize, column_type: Type) -> Column {
         let profile = &self.file.columns[index];
         if let misfits @ 1.. = profile.misfits(column_type) {
-            let (header, rows, name) = (&profile.header, counted(misfits, "row"), type_name(column_type));
+            let header = &profile.header;
+            let rows = counted(misfits, "row");
+            let name = type_name(column_type);
             self.warnings.push(format!("{header} is not a valid {name} in {rows}, which will be rejected"));
         }
         Column { column_type, ..self.columns[index].take().expect("a column has only one role") }
@@ -139,7 +142,8 @@ impl Builder<'_> {
     /// Changes the type of a column from which another is computed, and returns its name.
     fn source(&mut self, index: usize, column_type: Type) -> String {
         let column = self.columns[index].as_mut().expect("a column has only one role");
-        (column.column_type, column.is_personal) = (column_type, false);
+        column.column_type = column_type;
+        column.is_personal = false;
         column.name.clone()
     }
 
@@ -151,7 +155,8 @@ impl Builder<'_> {
                 format!("timestamp({ORIGIN_SECONDS} + int({count} * {}))", unit_us as f64 / 1e6)
             }
             (_, Some(clock)) => {
-                let (date, clock) = (self.source(index, Type::Timestamp), self.source(clock, TEXT));
+                let date = self.source(index, Type::Timestamp);
+                let clock = self.source(clock, TEXT);
                 format!("timestamp(string({date}).substring(0, 11) + {clock})")
             }
             _ => return self.take(index, Type::Timestamp),
@@ -199,7 +204,8 @@ impl Builder<'_> {
 
     /// Returns a column without a role, unless it should not be stored.
     fn other(&mut self, index: usize) -> Option<Column> {
-        let (profile, column_type) = (&self.file.columns[index], self.columns[index].as_ref()?.column_type);
+        let profile = &self.file.columns[index];
+        let column_type = self.columns[index].as_ref()?.column_type;
         let header = &profile.header;
         let is_outcome = profile.is_named("fraud scenario label") && fraud_values(profile).is_some()
             || profile.is_named("dispute disputed chargeback refunded") && !profile.is_named("count rate");

@@ -117,13 +117,16 @@ pub struct ColumnProfile {
 impl FileProfile {
     /// Returns a summary of each column.
     pub fn describe(&self) -> Vec<ColumnProfile> {
-        Vec::from_iter(self.columns.iter().map(|column| ColumnProfile {
-            header: column.header.clone(),
-            sql_type: design::type_name(column.value_type()),
-            missing: self.rows - column.present,
-            values: column.categories().map(|values| values.iter().cloned().collect()),
-            time_formats: column.best_formats().map(String::from).collect(),
-        }))
+        self.columns
+            .iter()
+            .map(|column| ColumnProfile {
+                header: column.header.clone(),
+                sql_type: design::type_name(column.value_type()),
+                missing: self.rows - column.present,
+                values: column.categories().map(|values| values.iter().cloned().collect()),
+                time_formats: column.best_formats().map(String::from).collect(),
+            })
+            .collect::<Vec<_>>()
     }
 }
 
@@ -160,7 +163,7 @@ pub fn generate(
     );
     let pack = PackDef { files: render::files(name, &design, &starter)?, name: name.to_owned() };
     let (_, warnings) = check_pack(&Registry::new(), &pack).map_err(|errors| {
-        let errors = Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n");
+        let errors = errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n");
         anyhow!("cannot generate a valid pack from this file:\n{errors}")
     })?;
     design.warnings.extend(warnings.iter().map(ToString::to_string));

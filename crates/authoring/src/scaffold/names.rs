@@ -30,7 +30,7 @@ pub(super) fn snake_case(header: &str) -> String {
         spaced.push(if character.is_ascii_alphanumeric() { character.to_ascii_lowercase() } else { ' ' });
     }
     spaced.truncate(NAME_BYTES_MAX);
-    Vec::from_iter(spaced.split_whitespace()).join("_")
+    spaced.split_whitespace().collect::<Vec<_>>().join("_")
 }
 
 /// The names that a policy already uses.

@@ -82,7 +82,9 @@ impl FileProfile {
         let malformed_rows = data.scan(&mut |row| {
             file.rows += 1;
             for (index, column) in file.columns.iter_mut().enumerate() {
-                cell(row, index).into_iter().for_each(|text| column.add(text));
+                for text in cell(row, index) {
+                    column.add(text);
+                }
             }
             true
         })?;
@@ -174,7 +176,9 @@ impl Profile {
         if self.formats.is_empty() && self.present <= 10 {
             self.formats.extend(time_formats().filter(|format| fits(format)).map(|format| (format, 0)));
         }
-        self.formats.iter_mut().for_each(|(format, count)| *count += u64::from(fits(format)));
+        for (format, count) in self.formats.iter_mut() {
+            *count += u64::from(fits(format));
+        }
     }
 
     /// Returns the position of the first of the space-separated `words` that occurs in the column's name.

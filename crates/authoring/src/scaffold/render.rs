@@ -14,7 +14,8 @@ pub(super) fn files(
     starter: &Starter,
 ) -> Result<Vec<(String, String)>, fmt::Error> {
     let table = super::table_name(pack);
-    let (mut schema, mut policy) = (String::new(), String::new());
+    let mut schema = String::new();
+    let mut policy = String::new();
     write_schema(&mut schema, &table, design)?;
     writeln!(
         policy,
@@ -81,7 +82,8 @@ fn write_schema(out: &mut String, table: &str, design: &Design) -> fmt::Result {
 }
 
 fn write_event(out: &mut String, table: &str, design: &Design, starter: &Starter) -> fmt::Result {
-    let (id, time) = (&design.id.name, &design.time.name);
+    let id = &design.id.name;
+    let time = &design.time.name;
     writeln!(out, "\n[event]\ntable = \"{table}\"\nhistory = \"events\"\nid = \"{id}\"\ntime = \"{time}\"")?;
     writeln!(out, "time_mode = \"event\"  # use \"arrival\" if callers could backdate events")?;
     writeln!(out, "label = \"label\"")?;
@@ -167,8 +169,8 @@ fn write_lists(out: &mut String, rules: &[ListRule<'_>]) -> fmt::Result {
         rules.iter().flat_map(|rule| &rule.lists).map(|(list, key)| format!("{list} = \"{}\"", key.name));
     write_table(out, "# The Block and Allow buttons in the console edit these lists.\n[lists]", lists)?;
     for ListRule { name, precedence, action, lists } in rules {
-        let when = Vec::from_iter(lists.iter().map(|(list, key)| format!("{} in lists.{list}", key.name)));
-        let keys = Vec::from_iter(lists.iter().map(|(_, key)| key.name.as_str())).join(" or ");
+        let when: Vec<_> = lists.iter().map(|(list, key)| format!("{} in lists.{list}", key.name)).collect();
+        let keys = lists.iter().map(|(_, key)| key.name.as_str()).collect::<Vec<_>>().join(" or ");
         writeln!(out, "\n[[rule]]\nname = \"{name}\"\nwhen = '{}'", when.join(" || "))?;
         writeln!(out, "precedence = \"{precedence}\"\naction = \"{action}\"")?;
         writeln!(out, "reason = \"This {keys} is {name}\"")?;

@@ -84,7 +84,7 @@ impl Candidates<'_> {
     }
 
     fn headers(&self) -> String {
-        Vec::from_iter(self.columns.iter().map(|column| column.header.as_str())).join(", ")
+        self.columns.iter().map(|column| column.header.as_str()).collect::<Vec<_>>().join(", ")
     }
 }
 
@@ -193,12 +193,20 @@ impl Roles {
 
 /// Guesses a payer, a payee and a device, or else any repeating ID.
 fn guess_entities(free: &mut Candidates<'_>, is_sparse: impl Fn(&Profile) -> bool) -> Vec<usize> {
-    let mut entities = Vec::from_iter([PAYERS, PAYEES, "device"].into_iter().filter_map(|words| {
-        free.guess(false, |it| {
-            let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
-            Some((is_sparse(it), it.is_named(PAYEES), rank, it.rank("fingerprint id").unwrap_or(usize::MAX)))
+    let mut entities: Vec<_> = [PAYERS, PAYEES, "device"]
+        .into_iter()
+        .filter_map(|words| {
+            free.guess(false, |it| {
+                let rank = it.rank(words).filter(|_| is_key(it, &format!("{PAYERS} {PAYEES}")))?;
+                Some((
+                    is_sparse(it),
+                    it.is_named(PAYEES),
+                    rank,
+                    it.rank("fingerprint id").unwrap_or(usize::MAX),
+                ))
+            })
         })
-    }));
+        .collect();
     let is_found = !entities.is_empty();
     entities.extend(free.guess(is_found, |it| it.rank("id").filter(|_| !it.is_unique() && !is_sparse(it))));
     entities
@@ -295,7 +303,7 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
         );
         return Ok(given.to_vec());
     };
-    let all = Vec::from_iter(values.iter().map(String::as_str)).join(", ");
+    let all = values.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
     if given.is_empty() {
         return fraud_values(column).with_context(|| {
             format!(
@@ -309,7 +317,7 @@ fn fraud(column: &Profile, given: &[String], style: OptionStyle) -> Result<Vec<S
         let is_same = |it: &&String| {
             it.eq_ignore_ascii_case(wanted) || number(it).is_some_and(|it| Some(it) == number(wanted))
         };
-        let spellings = Vec::from_iter(values.iter().filter(is_same).cloned());
+        let spellings: Vec<_> = values.iter().filter(is_same).cloned().collect();
         ensure!(
             !spellings.is_empty(),
             "{}: {header} never has the value {wanted}; use any of: {all}",

@@ -83,9 +83,12 @@ impl Starter {
 
     fn add_amount_rules(&mut self, design: &Design, large: f64, usual: f64) {
         let Some((column, index)) = design.amount.as_ref().zip(design.roles.amount) else { return };
-        let size = |row: &str| match design.file.columns[index].has_negative {
-            true => format!("math.abs({row}{})", column.name),
-            false => format!("{row}{}", column.name),
+        let size = |row: &str| {
+            if design.file.columns[index].has_negative {
+                format!("math.abs({row}{})", column.name)
+            } else {
+                format!("{row}{}", column.name)
+            }
         };
         let amount = size("");
         self.feature("log_amount", format!("math.log1p({amount})"));

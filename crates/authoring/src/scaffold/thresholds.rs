@@ -31,7 +31,9 @@ impl Thresholds {
         let roles = &design.roles;
         let separators = roles.amount.and_then(|index| design.file.columns[index].separators());
         let amount = |text: &str| separators.map_or_else(|| number(text), |it| formatted_amount(text, it));
-        let (mut ids, mut amounts, mut rows) = (Vec::new(), Vec::new(), 0);
+        let mut ids = Vec::new();
+        let mut amounts = Vec::new();
+        let mut rows = 0;
         let mut histories = vec![Vec::new(); roles.entities.len()];
         data.scan(&mut |row| {
             let Some(at_us) = time_us(row, roles) else { return true };
@@ -45,7 +47,8 @@ impl Thresholds {
         })?;
         ids.sort_unstable();
         if let repeats @ 1.. = ids.array_windows().filter(|[left, right]| left == right).count() {
-            let (name, rows) = (&design.id.name, counted(repeats, "row"));
+            let name = &design.id.name;
+            let rows = counted(repeats, "row");
             let option = roles.style.name("id");
             design
                 .warnings

@@ -267,7 +267,8 @@ fn read(files: &dyn Files, name: &str, offset: u64, bytes: u64) -> Result<Vec<u8
 /// A small piece is merged with the data after it unless it is at least twice as long as that data. As a
 /// result, at most 20 small pieces remain and a backup rewrites less than 2 MiB.
 fn unmerged_piece_count(pieces: &[Piece], pinned: usize, new_bytes: u64) -> usize {
-    let (mut count, mut tail_bytes) = (pieces.len(), new_bytes);
+    let mut count = pieces.len();
+    let mut tail_bytes = new_bytes;
     while count > pinned && pieces[count - 1].bytes < SMALL_PIECE_BYTES.min(2 * tail_bytes) {
         count -= 1;
         tail_bytes += pieces[count].bytes;

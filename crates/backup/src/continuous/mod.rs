@@ -250,7 +250,8 @@ impl Worker {
             if status.last_success_us == 0 || status.error.is_some() {
                 tracing::info!("backing up to {}", target.describe());
             }
-            (status.last_success_us, status.error) = (source.offer.taken_us, None);
+            status.last_success_us = source.offer.taken_us;
+            status.error = None;
         }
 
         if outcome.is_caught_up {
@@ -259,9 +260,10 @@ impl Worker {
 
         let lost_pieces = std::mem::take(&mut pruning.lock().lost_pieces);
         for name in lost_pieces {
-            let resolution = match copier.repair(&source, &name)? {
-                true => "it was copied again from the node",
-                false => "the node no longer has it, so some points in time may not be restorable",
+            let resolution = if copier.repair(&source, &name)? {
+                "it was copied again from the node"
+            } else {
+                "the node no longer has it, so some points in time may not be restorable"
             };
             tracing::warn!("{name} in {} was missing; {resolution}", target.describe());
         }
@@ -296,7 +298,8 @@ fn prune(
     is_leader: &dyn Fn() -> bool,
 ) {
     lower_priority();
-    let (interval, retention) = (config.backup.interval(), Duration::from_millis(config.backup.keep_ms));
+    let interval = config.backup.interval();
+    let retention = Duration::from_millis(config.backup.keep_ms);
     let mut pruner = Pruner::new(archive, GRACE_PERIOD.min(retention).as_micros() as i64);
     let mut pause = interval;
     while wait(ended, clock::now() + pause) {

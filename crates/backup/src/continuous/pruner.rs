@@ -29,7 +29,8 @@ impl<'a> Pruner<'a> {
     pub(super) fn scan(&mut self, now_us: &dyn Fn() -> i64) -> Result<Vec<String>> {
         self.archive.refresh()?;
         let present: BTreeMap<String, u64> = self.archive.target.list("pieces")?.into_iter().collect();
-        let (referenced, now_us) = (self.archive.referenced_pieces(), now_us());
+        let referenced = self.archive.referenced_pieces();
+        let now_us = now_us();
         let unreferenced =
             present.keys().filter(|name| !referenced.contains(*name) && parse_piece_name(name).is_some());
         let since = |name: &String| (name.clone(), self.unreferenced.get(name).copied().unwrap_or(now_us));
@@ -47,7 +48,8 @@ impl<'a> Pruner<'a> {
     /// node's files.
     pub(super) fn prune(&mut self, caught_up_us: i64, should_continue: &dyn Fn() -> bool) -> Result<()> {
         self.archive.ensure_valid_manifests()?;
-        let (target, backups) = (self.archive.target, self.archive.backups());
+        let target = self.archive.target;
+        let backups = self.archive.backups();
         let Some(newest) = backups.last().filter(|newest| newest.taken_us >= caught_up_us) else {
             return Ok(());
         };

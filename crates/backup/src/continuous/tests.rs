@@ -66,7 +66,8 @@ impl Node {
             identity: String::new(),
             files: Vec::new(),
         };
-        let (mut view, existing) = (View(self, offer), copier.request().files);
+        let mut view = View(self, offer);
+        let existing = copier.request().files;
         for (name, content) in &self.files {
             let mark = |bytes| {
                 protocol::fingerprint(bytes, &mut |at, buffer| view.read_at(name, at, buffer)).unwrap()
@@ -74,7 +75,8 @@ impl Node {
             let bytes = content.len() as u64;
             let same =
                 existing.iter().find(|h| h.name == *name && h.bytes <= bytes && h.mark == mark(h.bytes));
-            let (from, mark) = (same.map_or(0, |existing| existing.bytes), mark(bytes));
+            let from = same.map_or(0, |existing| existing.bytes);
+            let mark = mark(bytes);
             view.1.files.push(OfferedFile { file: FileState { name: name.clone(), bytes, mark }, from });
         }
         view
@@ -123,9 +125,10 @@ impl Target for Store {
     }
 
     fn list(&self, directory: &str) -> Result<Vec<(String, u64)>> {
-        match self.has_stale_listing.swap(false, Ordering::Relaxed) {
-            true => Ok(vec![("backups/00000000000000000001.toml".to_string(), 1)]),
-            false => self.memory.list(directory),
+        if self.has_stale_listing.swap(false, Ordering::Relaxed) {
+            Ok(vec![("backups/00000000000000000001.toml".to_string(), 1)])
+        } else {
+            self.memory.list(directory)
         }
     }
 
@@ -155,7 +158,8 @@ fn newest(store: &Store) -> BTreeMap<String, Vec<u8>> {
 
 #[test]
 fn small_appends_leave_one_manifest_and_few_pieces() {
-    let (store, mut node) = (Store::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
     let mut copier = copier(&store, 1, 3600);
     for _ in 0..200 {
         node.append(&segment(1), 100);
@@ -174,7 +178,8 @@ fn small_appends_leave_one_manifest_and_few_pieces() {
 
 #[test]
 fn large_appends_are_uploaded_once_across_restarts() {
-    let (store, mut node) = (Store::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
     for _restart in 0..2 {
         let mut copier = copier(&store, 1, 3600);
         for _ in 0..2 {
@@ -188,7 +193,8 @@ fn large_appends_are_uploaded_once_across_restarts() {
 
 #[test]
 fn interrupted_first_backup_resumes() {
-    let (store, mut node) = (Store::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
     node.append(&snapshot(1), PIECE_BYTES as usize + 10);
     node.append(&segment(1), 10);
     let mut first = copier(&store, 1, 0);
@@ -202,12 +208,17 @@ fn interrupted_first_backup_resumes() {
 
 #[test]
 fn old_snapshot_is_used_until_new_one_is_copied() {
-    let (store, mut node) = (Store::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
     let mut copier = copier(&store, 1, 3600);
-    [segment(1), segment(2), snapshot(1)].iter().for_each(|name| node.append(name, 10));
+    for name in [segment(1), segment(2), snapshot(1)].iter() {
+        node.append(name, 10);
+    }
     node.back_up(&mut copier).unwrap();
     node.files.retain(|name, _| *name == segment(2));
-    [segment(2), snapshot(2)].iter().for_each(|name| node.append(name, 10));
+    for name in [segment(2), snapshot(2)].iter() {
+        node.append(name, 10);
+    }
     assert!(!node.back_up(&mut copier).unwrap().is_caught_up);
     let files = newest(&store);
     assert!(files.keys().eq(&[snapshot(1), segment(1), segment(2)]), "{:?}", files.keys());
@@ -228,7 +239,8 @@ fn old_snapshot_is_used_until_new_one_is_copied() {
 
 #[test]
 fn lost_piece_is_detected_and_repaired() {
-    let (store, mut node) = (Store::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
     let mut copier = copier(&store, 1, 3600);
     node.append(&segment(1), 10);
     node.back_up(&mut copier).unwrap();
@@ -242,11 +254,14 @@ fn lost_piece_is_detected_and_repaired() {
 
 #[test]
 fn other_database_is_rejected_and_restored_copy_waits() {
-    let (store, mut node, mut copy) = (Store::default(), Node::default(), Node::default());
+    let store = Store::default();
+    let mut node = Node::default();
+    let mut copy = Node::default();
     node.append(&segment(1), 10);
     copy.append(&segment(1), 5);
     node.back_up(&mut copier(&store, 1, 0)).unwrap();
-    let (archive, copier) = (Archive::open(&store).unwrap(), copier(&store, 1, 0));
+    let archive = Archive::open(&store).unwrap();
+    let copier = copier(&store, 1, 0);
     let check_writer = |offer: &Offer| ensure_sole_writer(&archive, offer, 1, Some(Duration::from_secs(30)));
     let own = node.view(&copier).1;
     check_writer(&own).unwrap();
@@ -263,12 +278,15 @@ fn other_database_is_rejected_and_restored_copy_waits() {
 #[test]
 fn random_failures_leave_complete_backups_and_no_orphans() {
     for seed in 0..5 {
-        let (store, mut rng) = (Store::default(), SmallRng::seed_from_u64(seed));
-        let (mut nodes, mut now_us) = ([Node::default(), Node::default()], 0);
+        let store = Store::default();
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut nodes = [Node::default(), Node::default()];
+        let mut now_us = 0;
         *store.rng.lock() = Some(SmallRng::seed_from_u64(!seed));
         for leader_epoch in 0..4 {
             let member = rng.random_range(0..2);
-            let (node, mut copier) = (&mut nodes[member], copier(&store, member as u64, 10));
+            let node = &mut nodes[member];
+            let mut copier = copier(&store, member as u64, 10);
             let mut pruner = Pruner::new(Archive::open(&store).unwrap(), 2 * SECOND_US);
             let mut caught_up_us = 0;
             node.now_us = now_us;
@@ -319,8 +337,10 @@ fn grow(node: &mut Node, rng: &mut SmallRng) {
 
 #[test]
 fn corrupt_data_file_is_reported_instead_of_uploaded() {
-    let (store, mut node) = (Store::default(), Node::default());
-    let (mut copier, name) = (copier(&store, 1, 60), tollgate_disk::data_file_name(0, 1));
+    let store = Store::default();
+    let mut node = Node::default();
+    let mut copier = copier(&store, 1, 60);
+    let name = tollgate_disk::data_file_name(0, 1);
     node.append(&segment(1), 10);
     node.back_up(&mut copier).unwrap();
     node.checksums.insert(name.clone(), crc32c::crc32c(b"good"));

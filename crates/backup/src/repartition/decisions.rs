@@ -31,7 +31,9 @@ pub(super) const TABLES: &[&str] =
 impl Mover<'_> {
     pub(super) fn decisions(&mut self, drops_duplicates: bool) -> Result<()> {
         let Some(decisions) = self.catalog.find(DECISIONS) else { return Ok(()) };
-        let (homes, mut dropped, count) = (Homes::new(self.sources[0]), BTreeSet::new(), self.targets.len());
+        let homes = Homes::new(self.sources[0]);
+        let mut dropped = BTreeSet::new();
+        let count = self.targets.len();
         self.each_row(DECISIONS, |mover, table, source, row| {
             let home = mover.home_of_decision(&homes, source, row)?;
             let unknown =
@@ -53,7 +55,8 @@ impl Mover<'_> {
         self.warn("decisions dropped because of a duplicate ID", dropped.len() as u64);
         for name in &TABLES[2..] {
             self.each_row(name, |mover, table, source, row| {
-                let (id, mut encoded) = (id_of(row.tail_value(0).unwrap_or_default()), Vec::new());
+                let id = id_of(row.tail_value(0).unwrap_or_default());
+                let mut encoded = Vec::new();
                 key::push_text(Some(&id), &mut encoded);
                 let decision = mover.sources[source].reader(decisions).get(&encoded);
                 let Some(decision) = decision.filter(|_| !dropped.contains(&(source, id))) else {
@@ -78,7 +81,8 @@ impl Mover<'_> {
         let [decisions, comments] =
             [TollgateDecisions::ID, TollgateComments::ID].map(|id| tables.table_id(id));
         self.each_row("TOLLGATE_CASES", |mover, _, source, row| {
-            let (mut case, store) = (Case::from(row), mover.sources[source]);
+            let mut case = Case::from(row);
+            let store = mover.sources[source];
             let decision = |id| store.reader(decisions).get(&IndexKey::of(id).into_bytes());
             case.members.retain(|it| !dropped.contains(&(source, it.id)) && decision(it.id).is_some());
             let Some(first) = case.members.first().and_then(|it| decision(it.id)) else { return Ok(()) };
@@ -101,7 +105,8 @@ impl Mover<'_> {
 
     /// Carries the decision totals over. The server rebuilds the search index.
     pub(super) fn totals(&mut self) -> Result<()> {
-        let (sources, _models) = (self.sources, stored_models::load(self.sources[0]));
+        let sources = self.sources;
+        let _models = stored_models::load(self.sources[0]);
         let policies = CompiledCatalog::from(sources[0].catalog().clone()).policies();
         let tables = SystemTables::new(self.catalog);
         indexer::repartition(&policies, sources, self.targets.len(), |target, change| {

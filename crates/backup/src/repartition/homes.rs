@@ -30,8 +30,11 @@ pub(super) struct Homes {
 impl Homes {
     /// Compiles the active packs and the earlier versions in `first`, which is partition 0.
     pub(super) fn new(first: &Store) -> Homes {
-        let (mut homes, catalog) = (Homes::default(), first.catalog());
-        catalog.packs.iter().for_each(|pack| homes.add(first, catalog, pack));
+        let mut homes = Homes::default();
+        let catalog = first.catalog();
+        for pack in catalog.packs.iter() {
+            homes.add(first, catalog, pack);
+        }
         for row in catalog.find("TOLLGATE_RULESETS").into_iter().flat_map(|table| first.scan(table)) {
             let ruleset = TollgateRulesetsRef::from(row.row());
             let Ok(earlier) = ddl::parse(ruleset.ddl()) else { continue };

@@ -67,13 +67,15 @@ impl Repartition {
         progress: &mut dyn Progress,
     ) -> Result<Vec<String>> {
         make_directory(&data_dir.join("snapshots"))?;
-        let (directory, sources) =
-            (offline::snapshots(data_dir), Vec::from_iter(old.iter().map(Partition::store)));
+        let directory = offline::snapshots(data_dir);
+        let sources: Vec<_> = old.iter().map(Partition::store).collect();
         directory.tier.select(tiered_tables(&sources), 0);
         let spill = |partition, store: &mut Store| directory.tier.spill(partition, store);
         let (stores, warnings) = DiskError::catch(|| self.redistribute(&sources, &spill, progress))??;
         let timestamp_us = old.iter().map(Partition::last_timestamp_us).max().unwrap_or(0);
-        let (index, term, members) = (FOUNDING_INDEX + 1, 1, Membership::from_voters(&[FOUNDER]));
+        let index = FOUNDING_INDEX + 1;
+        let term = 1;
+        let members = Membership::from_voters(&[FOUNDER]);
         for (partition, store) in (0..).zip(stores) {
             let position = Position { index, term };
             let view = PositionedSnapshot { partition, position, timestamp_us, rows: store.freeze() };
@@ -120,7 +122,8 @@ impl Repartition {
 
 /// Returns the tables that the server would move to disk, and those that already have rows there.
 fn tiered_tables(sources: &[&Store]) -> BTreeSet<TableId> {
-    let (catalog, _models) = (sources[0].catalog(), stored_models::load(sources[0]));
+    let catalog = sources[0].catalog();
+    let _models = stored_models::load(sources[0]);
     let mut tables = disk_tier::tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies());
     let ids = 0..catalog.tables.len() as TableId;
     tables.extend(ids.filter(|id| sources.iter().any(|store| store.has_disk_rows(*id))));
@@ -153,7 +156,9 @@ fn target_of(ring: &Ring, table: &TableDef, source: usize, row: RowRef<'_>) -> u
 impl Mover<'_> {
     /// Copies a table, unless another module is responsible for it.
     fn table(&mut self, id: TableId, table: &TableDef) -> Result<()> {
-        let (name, ring, all) = (table.name.as_str(), self.ring, self.targets.len());
+        let name = table.name.as_str();
+        let ring = self.ring;
+        let all = self.targets.len();
         match name {
             _ if table.is_stream() => Ok(()),
             _ if table.partition_column.is_some() => {
@@ -239,10 +244,12 @@ impl Mover<'_> {
             .iter()
             .zip(&heirs)
             .flat_map(|(it, heirs)| it.scan(table).map(move |row| (row, heirs)));
-        let (mut rows, mut bytes) = (Vec::from_iter(rows), 0);
+        let mut rows = Vec::from_iter(rows);
+        let mut bytes = 0;
         rows.sort_by_key(|(row, _)| Reverse(TollgateSessionsRef::from(row.row()).at()));
         for (row, heirs) in rows {
-            let (row, mut is_lost) = (row.row(), false);
+            let row = row.row();
+            let mut is_lost = false;
             let values = decode_row(self.catalog.table(table), row);
             for &target in heirs {
                 match dynamic::find(&self.targets[target], table, &values[..1])? {

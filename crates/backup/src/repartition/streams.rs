@@ -44,7 +44,9 @@ type Readers = BTreeMap<Reader, Positions>;
 
 impl Mover<'_> {
     pub(super) fn streams(&mut self) -> Result<()> {
-        let (mut readers, catalog, ring) = (self.readers()?, self.catalog, self.ring);
+        let mut readers = self.readers()?;
+        let catalog = self.catalog;
+        let ring = self.ring;
         for (id, table) in (0..).zip(&catalog.tables) {
             match &table.kind {
                 TableKind::Stream { .. } => {
@@ -67,11 +69,13 @@ impl Mover<'_> {
 
     /// Returns the readers of each stream, and copies the positions that do not refer to a stream.
     fn readers(&mut self) -> Result<BTreeMap<TableId, Readers>> {
-        let (mut all, catalog) = (BTreeMap::<TableId, Readers>::new(), self.catalog);
+        let mut all = BTreeMap::<TableId, Readers>::new();
+        let catalog = self.catalog;
         let stream_named = |name: &str| catalog.find(name).filter(|id| catalog.table(*id).is_stream());
         let mut add = |stream, reader, table, source, offset, at_us: i64| {
             let positions = all.entry(stream).or_default().entry(reader).or_default();
-            (positions.table, positions.at_us) = (table, at_us.max(positions.at_us));
+            positions.table = table;
+            positions.at_us = at_us.max(positions.at_us);
             positions.old.insert(source, offset);
         };
         self.each_row(EXPORTS, |mover, table, source, row| {
@@ -106,15 +110,18 @@ impl Mover<'_> {
     }
 
     fn stream(&mut self, id: TableId, readers: &mut Readers) -> Result<()> {
-        let (table, sources) = (self.catalog.table(id), self.sources);
+        let table = self.catalog.table(id);
+        let sources = self.sources;
         if !table.is_readable_stream() {
             // The audit log is in partition 0, and its hash chain includes the offsets.
             self.targets[0].reset_stream(id, sources[0].stream_bounds(id).0);
         } else if let Some(end @ 1..) = sources.iter().map(|store| store.stream_bounds(id).1).max() {
-            self.targets.iter_mut().for_each(|store| store.reset_stream(id, end + 1));
+            for store in self.targets.iter_mut() {
+                store.reset_stream(id, end + 1);
+            }
         }
-        let mut rows =
-            Vec::from_iter(sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()));
+        let mut rows: Vec<_> =
+            sources.iter().map(|store| store.stream_read(id, 0, usize::MAX).peekable()).collect();
         let firsts =
             rows.iter_mut().zip(0..).filter_map(|(rows, source)| Some(Reverse((rows.peek()?.1, source))));
         let mut next: BinaryHeap<Reverse<(i64, usize)>> = firsts.collect();
@@ -148,7 +155,8 @@ impl Mover<'_> {
                     self.upsert(target, positions.table, &[export.as_str().into(), name.into(), offset, at])?;
                 }
                 Reader::Group { group, topic } => {
-                    let (part, epoch) = (Value::Integer(target as i32), Value::Integer(-1));
+                    let part = Value::Integer(target as i32);
+                    let epoch = Value::Integer(-1);
                     let values =
                         [group.as_str().into(), topic.as_str().into(), part, offset, epoch, "".into(), at];
                     self.upsert(

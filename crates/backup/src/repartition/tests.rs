@@ -89,7 +89,8 @@ fn decided(events: impl Iterator<Item = (i64, i64)>) -> Vec<Store> {
 
 #[test]
 fn decisions_and_their_records_follow_the_first_entity() {
-    let (original, mut stores) = (decided((0..60).map(|id| (id, id % 40))), None::<Vec<Store>>);
+    let original = decided((0..60).map(|id| (id, id % 40)));
+    let mut stores = None::<Vec<Store>>;
     for partitions in [16, 1, 7, 4] {
         let (next, warnings) = convert(stores.as_ref().unwrap_or(&original), partitions, false).unwrap();
         assert_eq!(warnings, [""; 0]);
@@ -130,7 +131,7 @@ fn every_system_table_has_a_placement() {
             None if column.name == "ID" => Value::from("00".repeat(16).as_str()),
             None => Value::from("00"),
         };
-        insert(&mut stores[0], &table.name, &Vec::from_iter(table.columns.iter().map(value)), 0);
+        insert(&mut stores[0], &table.name, &table.columns.iter().map(value).collect::<Vec<_>>(), 0);
         let (stores, _) = convert(&stores, 2, false).unwrap();
         // The decision index is rebuilt. Totals are merged, which takes valid rows (tests/workbench).
         let is_rebuilt =
@@ -155,12 +156,14 @@ fn readers_resume_at_their_first_unread_row() {
         "CREATE STREAM s PARTITION ON COLUMN k (k BIGINT NOT NULL); CREATE TOPIC USING STREAM s;
          CREATE VIEW v AS SELECT k, COUNT(*) AS n FROM s GROUP BY k;",
     );
-    let (ring, catalog) = (Ring::new(4), stores[0].catalog().clone());
+    let ring = Ring::new(4);
+    let catalog = stores[0].catalog().clone();
     let stream = catalog.find("S").unwrap();
     for at in 0..200 {
         insert(&mut stores[usize::from(ring.partition_of_int(at % 50))], "S", &[Value::BigInt(at % 50)], at);
     }
-    let (at, topic) = (Value::Timestamp(0), Value::from(&*catalog.topics[0].name));
+    let at = Value::Timestamp(0);
+    let topic = Value::from(&*catalog.topics[0].name);
     for (part, store) in (0..).zip(&mut stores) {
         store.trim_stream(stream, 3);
         let [part, offset, end] = [part, 10 * part, store.stream_bounds(stream).1 as i64].map(Value::BigInt);
@@ -194,7 +197,8 @@ fn readers_resume_at_their_first_unread_row() {
 
 #[test]
 fn removed_topic_partitions_are_appended() {
-    let (mut stores, topic) = (empty("CREATE OPAQUE PARTITIONED TOPIC t;"), number_of(&declared_id("t")));
+    let mut stores = empty("CREATE OPAQUE PARTITIONED TOPIC t;");
+    let topic = number_of(&declared_id("t"));
     for (part, store) in (0..).zip(&mut stores) {
         insert(store, "TOLLGATE_LOGS", &[topic, part, 12, 15, 1].map(Value::BigInt), 0);
         let position = [topic, part, 15, 10, 0].map(Value::BigInt);
@@ -203,9 +207,10 @@ fn removed_topic_partitions_are_appended() {
     let (moved, warnings) = convert(&stores, 2, false).unwrap();
     assert_eq!(warnings, ["records of topic t that consumers will see as new: 10"]);
     let numbers = |table| {
-        Vec::from_iter(
-            rows(&moved[1], table).iter().map(|row| [1, 2, 3].map(|at| row[at].as_integer().unwrap())),
-        )
+        rows(&moved[1], table)
+            .iter()
+            .map(|row| [1, 2, 3].map(|at| row[at].as_integer().unwrap()))
+            .collect::<Vec<_>>()
     };
     assert_eq!(numbers("TOLLGATE_LOGS"), [[1, 12, 20]]);
     assert_eq!(numbers("TOLLGATE_BATCHES"), [[1, 15, 10], [1, 20, 15]]);

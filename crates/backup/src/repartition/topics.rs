@@ -75,7 +75,9 @@ impl Mover<'_> {
 
     pub(super) fn topics(&mut self) -> Result<()> {
         let Some(table) = self.catalog.find(LOGS) else { return Ok(()) };
-        let (topics, count, mut old) = (self.stored_topics(), self.targets.len() as i32, BTreeMap::new());
+        let topics = self.stored_topics();
+        let count = self.targets.len() as i32;
+        let mut old = BTreeMap::new();
         let topics = BTreeMap::from_iter(topics.iter().map(|(name, it)| (it.number, (name, it.is_resized))));
         self.each_row(LOGS, |_, _, _, row| {
             let log = TollgateLogsRef::from(row);
@@ -90,7 +92,8 @@ impl Mover<'_> {
             *start = batch.base_offset().min(*start);
         }
         // `shifts` has the amount to add to the offsets of each appended partition.
-        let (mut logs, mut shifts) = (BTreeMap::<_, [i64; 3]>::new(), BTreeMap::new());
+        let mut logs = BTreeMap::<_, [i64; 3]>::new();
+        let mut shifts = BTreeMap::new();
         for ((topic, part), [first, next, bytes]) in old {
             let start = *starts.get(&(topic, part)).unwrap_or(&next);
             let records = (next - start) as u64;
@@ -98,7 +101,8 @@ impl Mover<'_> {
                 Some((name, true)) if part >= count => {
                     let [_, end, total] = logs.entry((topic, part % count)).or_default();
                     shifts.insert((topic, part), *end - start);
-                    (*end, *total) = (*end + next - start, *total + bytes);
+                    *end = *end + next - start;
+                    *total = *total + bytes;
                     self.warn(&format!("records of topic {name} that consumers will see as new"), records);
                     continue;
                 }

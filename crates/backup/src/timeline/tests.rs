@@ -36,7 +36,8 @@ fn round_of(partitions: u16, changes: &[Change]) -> Bytes {
 impl History {
     fn new(random: &mut SmallRng) -> History {
         let mut times = [0i64; 3];
-        let (mut records, mut snapshots) = (Vec::new(), Vec::new());
+        let mut records = Vec::new();
+        let mut snapshots = Vec::new();
         for number in 0..40 {
             let mut record = Vec::new();
             for group in 0..3 {
@@ -105,7 +106,8 @@ impl History {
 
 #[test]
 fn plans_match_reference_model() {
-    let (mut found, mut rejected) = (0, 0);
+    let mut found = 0;
+    let mut rejected = 0;
     for seed in 0..60 {
         let mut random = SmallRng::seed_from_u64(seed);
         let history = History::new(&mut random);

@@ -133,7 +133,8 @@ pub(crate) fn set_assignee(
     assignee: Option<&str>,
     author: &str,
 ) -> Result<(), Abort> {
-    let (tables, current) = (&policy.sources.system_tables, case.assignee.as_deref());
+    let tables = &policy.sources.system_tables;
+    let current = case.assignee.as_deref();
     if current == assignee {
         return Ok(());
     }
@@ -204,7 +205,8 @@ fn check_retry(
     let latest = ids.filter_map(|id| read.tollgate_reviews().get(&id)).max_by_key(|row| row.closed_at());
     let latest =
         latest.ok_or_else(|| Abort::user("case has no such review at this revision; read it again"))?;
-    let (reviewer, label) = (latest.reviewer().unwrap_or_default(), latest.verdict().unwrap_or_default());
+    let reviewer = latest.reviewer().unwrap_or_default();
+    let label = latest.verdict().unwrap_or_default();
     if (reviewer, label) == (verdict.reviewer, verdict.label) {
         return Ok(());
     }
@@ -227,7 +229,8 @@ pub(crate) fn close_reviews(
     if case.pending().next().is_none() {
         case.assignee = Some(verdict.reviewer.into());
     }
-    let (tables, tx) = (&policy.sources.system_tables, &mut partitions.at(partition));
+    let tables = &policy.sources.system_tables;
+    let tx = &mut partitions.at(partition);
     let text = match (ids.len(), case.members.len()) {
         (closed, all) if closed < all => format!("{} ({closed} of {all} reviews)", verdict.label),
         _ => verdict.label.into(),

@@ -75,7 +75,9 @@ impl CaseCursor {
     pub fn parse(text: &str, sort: CaseSort) -> Option<CaseCursor> {
         let mut parts = text.splitn(4, '_');
         let mut number = || parts.next()?.parse().ok().filter(|number| *number != i64::MIN);
-        let (order, rank, opened_us) = (number()?, number()?, number()?);
+        let order = number()?;
+        let rank = number()?;
+        let opened_us = number()?;
         (order == sort as i64).then_some(CaseCursor { rank, opened_us, id: parse_id(parts.next()?)? })
     }
 }
@@ -104,12 +106,15 @@ type Entry<'a> = (CaseCursor, &'a Policy, RowRef<'a>);
 impl<'a> Group<'a> {
     fn all(policies: &'a Policies, stores: &[&'a Store]) -> Vec<Group<'a>> {
         let Some(any) = queues(policies).next() else { return Vec::new() };
-        let (table, mut groups) = (any.sources.system_tables.table_id(TollgateCaseCounts::ID), Vec::new());
+        let table = any.sources.system_tables.table_id(TollgateCaseCounts::ID);
+        let mut groups = Vec::new();
         for &store in stores {
             groups.extend(store.scan(table).filter_map(|row| {
                 let row = TollgateCaseCountsRef::from(row.row());
                 let policy = queues(policies).find(|policy| policy.id.full_name == row.policy())?;
-                let (status, assignee, cases) = (row.status(), row.assignee().into(), row.cases() as u64);
+                let status = row.status();
+                let assignee = row.assignee().into();
+                let cases = row.cases() as u64;
                 Some(Group { policy, store, status, assignee, cases })
             }));
         }
@@ -130,7 +135,9 @@ impl<'a> Group<'a> {
                 _ => vec![rank, opened_us],
             };
             let mut start = prefix.clone();
-            numbers.into_iter().for_each(|number| key::push_integer(number, Type::BigInt, &mut start));
+            for number in numbers {
+                key::push_integer(number, Type::BigInt, &mut start);
+            }
             key::push_text(Some(&id), &mut start);
             start
         });
@@ -140,8 +147,8 @@ impl<'a> Group<'a> {
             CaseSort::Recent => 3,
             CaseSort::Age | CaseSort::Due => 4,
         };
-        let (table, all) =
-            (policy.sources.system_tables.table_id(TollgateCases::ID), Bound::Included(&*prefix));
+        let table = policy.sources.system_tables.table_id(TollgateCases::ID);
+        let all = Bound::Included(&*prefix);
         let rows = self.store.index_range(table, index, start.as_deref().map_or(all, Bound::Excluded), all);
         rows.map(move |row| (CaseCursor::of(policy, sort, row), policy, row))
     }
@@ -186,7 +193,8 @@ fn merge<'a>(groups: &[Group<'a>], call: &CasesList) -> Selection<'a> {
 
 /// Selects the cases of one customer or decision.
 fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -> Selection<'a> {
-    let (filter, mut found) = (&call.filter, Selection::default());
+    let filter = &call.filter;
+    let mut found = Selection::default();
     for policy in queues(policies).filter(|policy| filter.includes(policy)) {
         let [cases, links] =
             [TollgateCases::ID, TollgateCaseReviews::ID].map(|id| policy.sources.system_tables.table_id(id));
@@ -222,8 +230,8 @@ fn look_up<'a>(policies: &'a Policies, stores: &[&'a Store], call: &CasesList) -
 }
 
 fn count(policy: &Policy, groups: &[Group<'_>], now_us: i64) -> CaseQueue {
-    let (mut queue, mut heads) =
-        (CaseQueue { queue: policy.id.full_name.clone(), ..CaseQueue::default() }, Vec::new());
+    let mut queue = CaseQueue { queue: policy.id.full_name.clone(), ..CaseQueue::default() };
+    let mut heads = Vec::new();
     for group in groups.iter().filter(|group| std::ptr::eq(group.policy, policy)) {
         if group.status == CaseStatus::Closed as i8 {
             queue.closed += group.cases;
@@ -239,14 +247,16 @@ fn count(policy: &Policy, groups: &[Group<'_>], now_us: i64) -> CaseQueue {
         let overdue = times.take_while(|opened_us| opened_us + policy.outputs.review_within_us <= now_us);
         queue.overdue += overdue.take((OVERDUE_MAX + 1 - queue.overdue) as usize).count() as u64;
     }
-    let (overdue, more_overdue) = (queue.overdue.min(OVERDUE_MAX), queue.overdue > OVERDUE_MAX);
+    let overdue = queue.overdue.min(OVERDUE_MAX);
+    let more_overdue = queue.overdue > OVERDUE_MAX;
     CaseQueue { overdue, more_overdue, oldest_at: heads.into_iter().min().map(iso), ..queue }
 }
 
 pub(crate) fn list(policies: &Policies, tx: &mut MultiTx<'_>, call: CasesList) -> Result<CasePage, Abort> {
     let now_us = tx.now_us();
-    let stores = Vec::from_iter(tx.stores().iter().map(|store| &**store));
-    let (groups, limit) = (Group::all(policies, &stores), usize::from(call.limit));
+    let stores: Vec<_> = tx.stores().iter().map(|store| &**store).collect();
+    let groups = Group::all(policies, &stores);
+    let limit = usize::from(call.limit);
     let Selection { entries, total, is_partial } = match (&call.filter.customer, &call.filter.decision) {
         (None, None) => merge(&groups, &call),
         _ => look_up(policies, &stores, &call),

@@ -89,7 +89,9 @@ fn overriding_rules(logic: &RuleLogic, position: usize, effect: ListEffect) -> V
 
 /// Returns the rules of a policy that block or allow an entity type by list membership.
 pub fn list_rules(source: &EntitySource) -> Vec<ListRule> {
-    let (policy, logic, mut found) = (&source.policy, &source.policy.logic, Vec::new());
+    let policy = &source.policy;
+    let logic = &source.policy.logic;
+    let mut found = Vec::new();
     for (position, rule) in logic.rules.iter().enumerate().filter(|(_, rule)| !rule.is_demoted()) {
         let lists = BTreeSet::from_iter(logic.program.sufficient_lists(rule.condition));
         for (list, _) in lists.into_iter().filter(|(_, value)| *value == source.path().value) {
@@ -134,9 +136,10 @@ pub fn status(rules: &[ListRule], memberships: &[ListMembership]) -> Option<Enti
             (&it.pack, &it.policy) == (&rule.pack, &rule.policy) && rule.overridden_by.contains(&it.rule)
         })
     };
-    match matched().any(|rule| rule.effect == ListEffect::Block && !is_overridden(rule)) {
-        true => Some(EntityStatus::Blocked),
-        false => matched().next().map(|_| EntityStatus::Allowed),
+    if matched().any(|rule| rule.effect == ListEffect::Block && !is_overridden(rule)) {
+        Some(EntityStatus::Blocked)
+    } else {
+        matched().next().map(|_| EntityStatus::Allowed)
     }
 }
 
@@ -189,7 +192,8 @@ pub(crate) fn memberships(
     tx: &Tx<'_>,
     call: &MembershipsRead,
 ) -> Vec<Vec<ListMembership>> {
-    let (read, now_us) = (tx.read(), tx.now_us());
+    let read = tx.read();
+    let now_us = tx.now_us();
     let matches = |ListLookup { list, key }: &ListLookup| {
         let mut uses = policies.iter().flat_map(|policy| &policy.sources.lists);
         let inexact = uses.find(|it| it.name == *list && it.matching != Matching::Exact);

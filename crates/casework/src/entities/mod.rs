@@ -34,7 +34,8 @@ impl EntitySource {
     pub fn all(policies: &Policies, catalog: &Catalog, may_see_personal: bool) -> Vec<EntitySource> {
         let mut sources = Vec::new();
         for policy in policies.iter().filter(|policy| policy.trigger.schedule.is_none()) {
-            let (personal, event) = (PersonalNames::of(policy, catalog), &policy.event);
+            let personal = PersonalNames::of(policy, catalog);
+            let event = &policy.event;
             let has_personal_label =
                 event.label.is_some_and(|at| personal.occurs_in(&event.column_names[at]));
             for (entity, path) in policy.sources.entities.iter().enumerate() {
@@ -73,7 +74,8 @@ impl EntitySource {
     /// Returns the call that summarizes up to `rows_max` events of each key in a partition.
     pub fn scan(&self, keys: Vec<String>, rows_max: u32, neighbors: Vec<String>) -> EntityScan {
         let EntitySource { has_amounts, has_labels, .. } = *self;
-        let (policy, entity) = ((&*self.policy).into(), self.name().to_string());
+        let policy = (&*self.policy).into();
+        let entity = self.name().to_string();
         EntityScan { policy, entity, keys, rows_max, neighbors, has_amounts, has_labels }
     }
 

@@ -86,7 +86,8 @@ impl EntityTotals {
     }
 
     pub(crate) fn set_times(&mut self, first_us: i64, last_us: i64) {
-        (self.first_seen, self.last_seen) = (Some(iso(first_us)), Some(iso(last_us)));
+        self.first_seen = Some(iso(first_us));
+        self.last_seen = Some(iso(last_us));
     }
 
     /// Adds the totals of other events.
@@ -98,8 +99,12 @@ impl EntityTotals {
         self.fraud += other.fraud;
         self.first_seen = self.first_seen.take().into_iter().chain(other.first_seen).min();
         self.last_seen = self.last_seen.take().max(other.last_seen);
-        other.actions.into_iter().for_each(|action| self.add_action(action));
-        other.amounts.into_iter().for_each(|amount| self.add_amount(amount));
+        for action in other.actions {
+            self.add_action(action);
+        }
+        for amount in other.amounts {
+            self.add_amount(amount);
+        }
         for (label, events) in other.labels {
             *self.labels.entry(label).or_default() += events;
         }

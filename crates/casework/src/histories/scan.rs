@@ -135,7 +135,8 @@ impl Events<'_> {
     /// Returns the events of each key, newest first. In a large table, it searches the histories of the
     /// customers whose recent decisions have one of the keys, because recent events matter most.
     fn unindexed_rows<'k>(&'k self, entity: usize, keys: &[Value]) -> Vec<Vec<RowRef<'k>>> {
-        let (table, value) = (self.policy.event.table, self.policy.sources.entities[entity].value);
+        let table = self.policy.event.table;
+        let value = self.policy.sources.entities[entity].value;
         let mut found = vec![Vec::new(); keys.len()];
         let mut examine = |row: RowRef<'k>| {
             let key = self.column(row, ColumnSource::Value(value));
@@ -161,14 +162,17 @@ impl Events<'_> {
                 }
             }
         }
-        found.iter_mut().for_each(|rows| rows.sort_by_key(|row| Reverse(self.time_of(*row))));
+        for rows in found.iter_mut() {
+            rows.sort_by_key(|row| Reverse(self.time_of(*row)));
+        }
         found
     }
 
     /// Returns the first entity's keys in the recent decisions whose `value` is one of `keys`.
     fn recent_customers(&self, value: usize, keys: &[Value]) -> Vec<Value> {
         const CUSTOMERS_MAX: usize = 200;
-        let (event, mut seen) = (&self.policy.event, BTreeSet::new());
+        let event = &self.policy.event;
+        let mut seen = BTreeSet::new();
         let table = self.policy.sources.system_tables.table_id(TollgateDecisions::ID);
         let newest = self.store.reader(table).index_range(BY_TIME, Unbounded, Unbounded, Direction::Backward);
         let customers = newest.take(UNINDEXED_ROWS_MAX).filter_map(|row| {
@@ -185,7 +189,10 @@ impl Events<'_> {
         let key = self.policy.key(entity, &call.key).unwrap_or(Value::Null);
         let limit = (call.limit as usize).clamp(1, DECISIONS_MAX);
         let takes_all = call.outcomes == outcome_bits(Outcome::ALL);
-        let (mut rows, mut ordinals, mut next, mut scanned) = (Vec::new(), Vec::new(), None, 0);
+        let mut rows = Vec::new();
+        let mut ordinals = Vec::new();
+        let mut next = None;
+        let mut scanned = 0;
         let mut previous: Option<Position> = None;
         self.visit(entity, &key, call.start.at_us, |row| {
             let at_us = self.time_of(row);
@@ -211,8 +218,8 @@ impl Events<'_> {
 
     pub(super) fn activities(&self, call: &EntityScan) -> Result<Vec<Activity>, Abort> {
         let entity = self.entity(&call.entity)?;
-        let keys =
-            Vec::from_iter(call.keys.iter().map(|key| self.policy.key(entity, key).unwrap_or(Value::Null)));
+        let keys: Vec<_> =
+            call.keys.iter().map(|key| self.policy.key(entity, key).unwrap_or(Value::Null)).collect();
         let rows_of = |key| {
             let mut rows = Vec::new();
             self.visit(entity, key, i64::MAX, |row| {
@@ -221,9 +228,10 @@ impl Events<'_> {
             });
             rows
         };
-        let rows = match self.is_indexed(entity) {
-            true => keys.iter().map(rows_of).collect(),
-            false => self.unindexed_rows(entity, &keys),
+        let rows = if self.is_indexed(entity) {
+            keys.iter().map(rows_of).collect()
+        } else {
+            self.unindexed_rows(entity, &keys)
         };
         Ok(rows.iter().map(|rows| self.activity(entity, rows, call)).collect())
     }
@@ -232,7 +240,9 @@ impl Events<'_> {
         let mut activity = Activity::default();
         activity.totals.complete = rows.len() <= call.rows_max as usize && !self.is_partial(entity);
         let rows = &rows[..rows.len().min(call.rows_max as usize)];
-        rows.iter().for_each(|row| activity.totals.add(self.policy, self.facts(*row, call)));
+        for row in rows.iter() {
+            activity.totals.add(self.policy, self.facts(*row, call));
+        }
         if let Some((newest, oldest)) = rows.first().zip(rows.last()) {
             activity.totals.set_times(self.time_of(*oldest), self.time_of(*newest));
         }
@@ -247,7 +257,8 @@ impl Events<'_> {
     }
 
     fn facts(&self, row: RowRef<'_>, call: &EntityScan) -> EventFacts {
-        let (event, (action, outcome)) = (&self.policy.event, self.action(row));
+        let event = &self.policy.event;
+        let (action, outcome) = self.action(row);
         let table = self.store.catalog().table(event.table);
         let value = |value| self.column(row, ColumnSource::Value(value)).unwrap_or(Value::Null);
         let label = event.label.filter(|_| call.has_labels).and_then(|column| {

@@ -30,7 +30,8 @@ pub(super) struct Block {
 impl Block {
     fn read(row: &RowCow<'_>) -> Result<Block, Abort> {
         let row = TollgateSearchBlocksRef::from(row.row());
-        let (times, terms) = (row.from_us()..row.to_us(), Terms::decode(row.terms())?);
+        let times = row.from_us()..row.to_us();
+        let terms = Terms::decode(row.terms())?;
         Ok(Block { times, decisions: row.decisions(), expires_us: row.expires(), terms })
     }
 
@@ -47,7 +48,8 @@ impl Block {
     }
 
     fn append(&mut self, next: &Block, height: i64) {
-        (self.times.end, self.expires_us) = (next.times.end, self.expires_us.max(next.expires_us));
+        self.times.end = next.times.end;
+        self.expires_us = self.expires_us.max(next.expires_us);
         self.decisions += next.decisions;
         self.terms.merge(&next.terms, height);
     }

@@ -144,7 +144,8 @@ impl Cells {
 
     /// Adds a decision to its minute `count` times. Imported events are not counted.
     pub(super) fn count(&mut self, entry: &Entry<'_>, is_fraud: Option<bool>, count: i64) {
-        let (outline, event) = (&entry.outline, entry.policy.map(|policy| &policy.event));
+        let outline = &entry.outline;
+        let event = entry.policy.map(|policy| &policy.event);
         if outline.is_imported {
             return;
         }
@@ -160,7 +161,8 @@ impl Cells {
             Some(policy) => self.number(&policy.id.full_name),
             None => self.number(&format!("{}.{}", outline.pack, stored_name(&outline.policy))),
         };
-        let (action, currency) = (self.number(outline.action), self.number(&currency));
+        let action = self.number(outline.action);
+        let currency = self.number(&currency);
         let start_us = floor(outline.decided_us, MINUTE_US);
         let mut add = |measure, name: &str| {
             let has_amount = matches!(measure, Measure::Decisions | Measure::Rule);
@@ -169,7 +171,9 @@ impl Cells {
             self.add(Key { start_us, names, kind: kind(outline.outcome, is_fraud, measure) }, count, amount);
         };
         add(Measure::Decisions, "");
-        outline.rules.iter().for_each(|rule| add(Measure::Rule, rule));
+        for rule in outline.rules.iter() {
+            add(Measure::Rule, rule);
+        }
         for (index, field) in event.into_iter().flat_map(|event| outline.missing_fields(event)).enumerate() {
             add(Measure::MissingField, field);
             if index == 0 {
@@ -185,17 +189,20 @@ impl Cells {
     }
 
     pub(super) fn encode(&self) -> Vec<u8> {
-        let (mut out, mut previous_us) = (vec![VERSION], 0);
+        let mut out = vec![VERSION];
+        let mut previous_us = 0;
         varint::write(self.names.len() as u64, &mut out);
         for name in &self.names {
             varint::write(name.len() as u64, &mut out);
             out.extend_from_slice(name.as_bytes());
         }
-        let mut sums = Vec::from_iter(self.sums.iter().filter(|(_, sum)| **sum != (0, 0)));
+        let mut sums: Vec<_> = self.sums.iter().filter(|(_, sum)| **sum != (0, 0)).collect();
         sums.sort_unstable();
         for (key, (count, amount)) in sums {
             varint::write(key.start_us - std::mem::replace(&mut previous_us, key.start_us), &mut out);
-            key.names.iter().for_each(|name| varint::write(*name, &mut out));
+            for name in key.names.iter() {
+                varint::write(*name, &mut out);
+            }
             out.push(key.kind);
             varint::write(*count, &mut out);
             varint::write(*amount, &mut out);
@@ -211,7 +218,9 @@ pub fn decode(mut bytes: &[u8]) -> Result<Vec<Cell<'_>>, Abort> {
 
 fn read_cells<'a>(from: &mut &'a [u8]) -> Option<Vec<Cell<'a>>> {
     from.split_off_first().filter(|version| **version == VERSION)?;
-    let (mut dictionary, mut cells, mut start_us) = (Vec::new(), Vec::new(), 0i64);
+    let mut dictionary = Vec::new();
+    let mut cells = Vec::new();
+    let mut start_us = 0i64;
     for _ in 0..varint::read::<usize>(from)? {
         let length: usize = varint::read(from)?;
         dictionary.push(str::from_utf8(from.split_off(..length)?).ok()?);

@@ -78,7 +78,8 @@ impl<'a> EntityPlan<'a> {
 /// Returns the index of a policy's events by an entity's key and the event time, if there is one.
 pub(super) fn history_path(store: &Store, policy: &Policy, entity: usize) -> Option<HistoryPath> {
     let event = &policy.event;
-    let (key, time) = (event.column_of(policy.sources.entities[entity].value)?, event.column_of(event.time)?);
+    let key = event.column_of(policy.sources.entities[entity].value)?;
+    let time = event.column_of(event.time)?;
     HistoryPath::find(store.catalog().table(event.table), event.table, key, time)
 }
 
@@ -90,10 +91,12 @@ fn look_up(
     candidates: &mut Candidates,
     limit: usize,
 ) -> Option<()> {
-    let (event, path) = (&policy.event, history_path(partition.store, policy, entity)?);
+    let event = &policy.event;
+    let path = history_path(partition.store, policy, entity)?;
     let timeline = Timeline { stores: &[partition.store], table: event.table, index: path.index, key };
     if !event.uses_caller_time() {
-        let (mut times, limit) = (Vec::new(), limit.div_ceil(LOOKUP_WORK as usize));
+        let mut times = Vec::new();
+        let limit = limit.div_ceil(LOOKUP_WORK as usize);
         timeline.visit(candidates.range.end - 1, |row| {
             times.push(row.integer(path.time_offset, 8));
             times.len() < limit && times.last() >= Some(&candidates.range.start)

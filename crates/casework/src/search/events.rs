@@ -25,11 +25,13 @@ system_call! {
 }
 
 pub(crate) fn search(events: &Events<'_>, probe: &Probe, now_us: i64) -> Result<Matches, Abort> {
-    let (policy, times) = (events.policy, probe.times(now_us));
+    let policy = events.policy;
+    let times = probe.times(now_us);
     let mut found = Matches { read_us: now_us, ..Matches::default() };
     let Some(search) = Search::new(events, probe) else { return Ok(found) };
     let (index, keys) = search.timelines()?;
-    let (stores, policy_hash) = (&[events.store], u128::from_be_bytes(decision_id(&policy.id.full_name, "")));
+    let stores = &[events.store];
+    let policy_hash = u128::from_be_bytes(decision_id(&policy.id.full_name, ""));
     // Each timeline is queued under an upper bound on the time of its next event.
     let mut queue = BinaryHeap::from_iter((0..keys.len()).map(|number| (times.end - 1, number)));
     while let Some((at_us, number)) = queue.pop().filter(|(at_us, _)| *at_us >= times.start) {
@@ -75,7 +77,8 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Returns `None` if no event can match. These events have no score or label, and rules only if declined.
     fn new(events: &'a Events<'a>, probe: &'a Probe) -> Option<Search<'a>> {
-        let (filter, rules) = (&probe.filter, &events.policy.logic.rules);
+        let filter = &probe.filter;
+        let rules = &events.policy.logic.rules;
         let mut outcomes = Outcome::ALL.to_vec();
         outcomes.retain(|it| *it != Outcome::None && filter.allows_action(action_of(*it), *it));
         outcomes.retain(|it| *it != Outcome::Accept || filter.rule.is_none());
@@ -125,7 +128,8 @@ impl<'a> Search<'a> {
         if let Some(decision) = event.decision
             && self.probe.filter.allows_outline(&DecisionOutline::read(&decision)?)
         {
-            let (event_id, description) = (event.id, event.record.map(|record| record.summary));
+            let event_id = event.id;
+            let description = event.record.map(|record| record.summary);
             found.hits.push(Hit { position, decision, label: None, is_fraud: None, event_id, description });
         }
         Ok(())

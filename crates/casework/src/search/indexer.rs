@@ -46,8 +46,10 @@ pub(super) fn step(
     tx: &mut Tx<'_>,
     IndexStep { work }: IndexStep,
 ) -> Result<bool, Abort> {
-    let (before, now_us) = (Partition::of(tx).progress(), tx.now_us());
-    let (mut progress, block_size) = (before.clone(), i64::from(work / BLOCKS_PER_STEP));
+    let before = Partition::of(tx).progress();
+    let now_us = tx.now_us();
+    let mut progress = before.clone();
+    let block_size = i64::from(work / BLOCKS_PER_STEP);
     let mut fold = Fold::new(policies, before.clone(), Some(block_size));
 
     let counted = EARLIEST_US..before.watermark_us;
@@ -62,7 +64,8 @@ pub(super) fn step(
     blocks::store(tx, &fold.blocks, block_size)?;
     totals::store_minutes(tx, &fold.cells)?;
     if let Some(last) = fold.blocks.last() {
-        (progress.started_us, progress.watermark_us) = (before.started_us.min(now_us), last.times.end);
+        progress.started_us = before.started_us.min(now_us);
+        progress.watermark_us = last.times.end;
     }
 
     if new_rest.is_none() && !before.stale.is_empty() {
@@ -141,20 +144,24 @@ impl<'a> Fold<'a> {
         times: Range<i64>,
         work_max: u32,
     ) -> Result<Option<i64>, Abort> {
-        let (mut work, mut end_us) = (0, times.start);
+        let mut work = 0;
+        let mut end_us = times.start;
         let tracked_us = self.progress.started_us.max(self.progress.watermark_us);
         for row in partition.rows(TollgateDecisions::ID, None, times, Direction::Forward) {
             let row = TollgateDecisionsRef::from(row.row());
             let is_tie = row.at() < end_us;
             if work >= work_max * if is_tie { TIES_FACTOR } else { 1 } {
                 // Only imports have this many equal timestamps. They are not counted, and searches scan them.
-                self.blocks.last_mut().into_iter().for_each(|block| block.terms.is_saturated = is_tie);
+                for block in self.blocks.last_mut() {
+                    block.terms.is_saturated = is_tie;
+                }
                 return Ok(Some(end_us));
             }
             let mut entry = Entry::read(self.policies, row.decision())?;
-            let may_have_label = match entry.outline.is_imported {
-                true => self.block_size.is_some(),
-                false => row.at() < tracked_us || partition.is_relabeled(row),
+            let may_have_label = if entry.outline.is_imported {
+                self.block_size.is_some()
+            } else {
+                row.at() < tracked_us || partition.is_relabeled(row)
             };
             work += if may_have_label { 1 + entry.load_label(partition.store)? } else { 1 };
             self.cells.count(&entry, entry.is_fraud(), 1);
@@ -164,7 +171,8 @@ impl<'a> Fold<'a> {
                     self.blocks.push(Block { times: end_us..end_us, ..Block::default() });
                 }
                 let block = self.blocks.last_mut().expect("a block was added");
-                (block.times.end, block.expires_us) = (row.at() + 1, block.expires_us.max(row.expires()));
+                block.times.end = row.at() + 1;
+                block.expires_us = block.expires_us.max(row.expires());
                 block.decisions += 1;
                 block.terms.add(&entry);
             }
@@ -182,8 +190,8 @@ impl<'a> Fold<'a> {
         times: Range<i64>,
         limit: u32,
     ) -> Result<(Vec<ChangeKey>, bool), Abort> {
-        let (mut changes, mut keys) =
-            (partition.rows(TollgateRelabeled::ID, None, times, Direction::Forward), Vec::new());
+        let mut changes = partition.rows(TollgateRelabeled::ID, None, times, Direction::Forward);
+        let mut keys = Vec::new();
         for change in changes.by_ref().take(limit.max(1) as usize) {
             let change = TollgateRelabeledRef::from(change.row());
             keys.push((id_of(change.id()), change.at()));
@@ -221,7 +229,7 @@ pub fn repartition<E: From<Abort>>(
     mut apply: impl FnMut(usize, Change<'_>) -> Result<(), E>,
 ) -> Result<(), E> {
     let tables = &table_ids_in(sources[0].catalog());
-    let sources = Vec::from_iter(sources.iter().map(|store| Partition { store, tables }));
+    let sources: Vec<_> = sources.iter().map(|store| Partition { store, tables }).collect();
     if sources.iter().all(|source| source.progress() == Progress::NONE) {
         return Ok(());
     }

@@ -81,7 +81,9 @@ impl<'a> Partition<'a> {
         }
         let [from, to] = [times.start, times.end].map(|time_us| {
             let mut key = Vec::with_capacity(16);
-            prefix.into_iter().chain([time_us]).for_each(|it| key::push_integer(it, Type::BigInt, &mut key));
+            for it in prefix.into_iter().chain([time_us]) {
+                key::push_integer(it, Type::BigInt, &mut key);
+            }
             key
         });
         let reader = self.store.reader(self.table(table));

@@ -45,7 +45,9 @@ impl From<Abort> for Stop {
 }
 
 pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch) -> Result<Matches, Abort> {
-    let (partition, probe, filter) = (Partition::of(tx), &call.probe, &call.probe.filter);
+    let partition = Partition::of(tx);
+    let probe = &call.probe;
+    let filter = &call.probe.filter;
     let mut candidates = Candidates { times: BTreeSet::new(), range: probe.times(tx.now_us()), work: 0 };
     let limit = (probe.work as usize / 2).max(1);
     let plan = |entity| EntityPlan::new(partition, policies, (filter, entity), &mut candidates, limit);
@@ -56,7 +58,8 @@ pub(super) fn search(policies: &Policies, tx: &mut Tx<'_>, call: DecisionSearch)
         let times = queue.take(limit).map(|row| TollgateRelabeledRef::from(row.row()).at());
         candidates.add(&Vec::from_iter(times), limit);
     }
-    let (entity, range) = (entity.as_ref(), candidates.range.clone());
+    let entity = entity.as_ref();
+    let range = candidates.range.clone();
     let mut scan =
         Scan { partition, policies, probe, entity, candidates: &candidates.times, hits: vec![], work: 0 };
     let frontier = match scan.run(range.clone()) {
@@ -133,8 +136,8 @@ impl Scan<'_> {
             let decision = TollgateDecisionsRef::from(row.row());
             (Position { at_us: decision.at(), id: id_of(decision.id()), partition }, row)
         });
-        let (mut rows, mut ties) =
-            (positioned.filter(|(position, _)| *position < before).peekable(), Vec::new());
+        let mut rows = positioned.filter(|(position, _)| *position < before).peekable();
+        let mut ties = Vec::new();
         while let Some((position, row)) = rows.next() {
             // The index does not order equal timestamps by ID. Dropped rows lie beyond the work limit.
             ties.push((position, row));
@@ -151,13 +154,16 @@ impl Scan<'_> {
     }
 
     fn check(&mut self, position: Position, row: &RowCow<'_>) -> Result<(), Stop> {
-        let (bytes, filter) = (TollgateDecisionsRef::from(row.row()).decision(), &self.probe.filter);
-        let (mut entry, mut work) = (Entry::read(self.policies, bytes)?, 1);
+        let bytes = TollgateDecisionsRef::from(row.row()).decision();
+        let filter = &self.probe.filter;
+        let mut entry = Entry::read(self.policies, bytes)?;
+        let mut work = 1;
         if filter.allows_outline(&entry.outline) && self.entity.is_none_or(|plan| plan.allows(&entry)) {
             work += entry.load_label(self.partition.store)? + (bytes.len() / BYTES_PER_WORK) as u32;
             if filter.allows_label(&entry) {
-                let (decision, is_fraud, label) =
-                    (Bytes::copy_from_slice(bytes), entry.is_fraud(), entry.label);
+                let decision = Bytes::copy_from_slice(bytes);
+                let is_fraud = entry.is_fraud();
+                let label = entry.label;
                 self.hits.push(Hit {
                     position,
                     decision,

@@ -53,11 +53,13 @@ pub(super) struct Terms {
 
 impl Terms {
     pub(super) fn add(&mut self, entry: &Entry<'_>) {
-        let (outline, at_us) = (&entry.outline, entry.outline.decided_us);
+        let outline = &entry.outline;
+        let at_us = entry.outline.decided_us;
         // Checking a label takes a random read. A salt gives each fraud its own term, with its exact time.
         let salt = if entry.is_fraud() == Some(true) { ((at_us % 8191) as u16) << OUTCOME_BITS } else { 0 };
         let [pack, policy, action] = [&*outline.pack, &*outline.policy, outline.action].map(hash);
-        let (outcome, label) = (outline.outcome as u16 | salt, entry.label.as_deref().map_or(0, hash));
+        let outcome = outline.outcome as u16 | salt;
+        let label = entry.label.as_deref().map_or(0, hash);
         let scores = outline.score.map_or(0, |score| score_bit(score.into()));
         for rule in outline.rules.iter().copied().map(hash).chain(outline.rules.is_empty().then_some(0)) {
             let posting = Posting { scores, first_us: at_us, last_us: at_us };
@@ -68,7 +70,8 @@ impl Terms {
     fn insert(&mut self, term: Term, new: Posting) {
         let old = self.postings.entry(term).or_insert(new);
         old.scores |= new.scores;
-        (old.first_us, old.last_us) = (old.first_us.min(new.first_us), old.last_us.max(new.last_us));
+        old.first_us = old.first_us.min(new.first_us);
+        old.last_us = old.last_us.max(new.last_us);
     }
 
     /// Adds the terms of `other` to those of a block. Only the lowest blocks keep the salt.
@@ -84,7 +87,9 @@ impl Terms {
         if self.is_saturated || self.postings.len() > TERMS_MAX {
             return Vec::new();
         }
-        let (mut out, mut previous_us, mut postings) = (vec![VERSION], 0, Vec::from_iter(&self.postings));
+        let mut out = vec![VERSION];
+        let mut previous_us = 0;
+        let mut postings = Vec::from_iter(&self.postings);
         postings.sort_unstable_by_key(|(term, posting)| (posting.first_us, **term));
         for (term, posting) in postings {
             out.extend_from_slice(term.map(u16::to_le_bytes).as_flattened());

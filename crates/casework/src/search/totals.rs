@@ -33,8 +33,8 @@ const BACKLOG_WORK_MAX: u32 = 16_384;
 /// Adds cells that are one minute wide to the totals of all widths.
 pub(super) fn store_minutes(tx: &mut Tx<'_>, minutes: &Cells) -> Result<(), Abort> {
     for width_us in WIDTHS_US {
-        let mut cells =
-            Vec::from_iter(minutes.iter().map(|it| Cell { start_us: floor(it.start_us, width_us), ..it }));
+        let mut cells: Vec<_> =
+            minutes.iter().map(|it| Cell { start_us: floor(it.start_us, width_us), ..it }).collect();
         cells.sort_by_key(|cell| (cell.start_us, cell.policy));
         let mut rows = cells.chunk_by(|a, b| (a.start_us, a.policy) == (b.start_us, b.policy));
         rows.try_for_each(|cells| store(tx, width_us, cells))?;
@@ -46,7 +46,9 @@ pub(super) fn store_minutes(tx: &mut Tx<'_>, minutes: &Cells) -> Result<(), Abor
 pub(super) fn store(tx: &mut Tx<'_>, width_us: i64, cells: &[Cell<'_>]) -> Result<(), Abort> {
     let mut part = 0;
     for added in cells.chunks(ADDED_CELLS_MAX) {
-        let (at, policy, mut sum) = (added[0].start_us, added[0].policy, Cells::default());
+        let at = added[0].start_us;
+        let policy = added[0].policy;
+        let mut sum = Cells::default();
         while let Some(row) = tx.read().tollgate_totals().get(width_us, at, policy, part) {
             if row.cells().len() < ROW_BYTES {
                 sum.extend(cells::decode(row.cells())?);
@@ -95,7 +97,9 @@ message! {
 }
 
 pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Result<TotalsPart, Abort> {
-    let (partition, query, mut sum) = (Partition::of(tx), &call.query, Cells::default());
+    let partition = Partition::of(tx);
+    let query = &call.query;
+    let mut sum = Cells::default();
     let to_us = read_stored(partition, &call, &mut sum)?;
     let progress = partition.progress();
     let split_us = progress.watermark_us.clamp(call.from_us, to_us);
@@ -109,7 +113,8 @@ pub(super) fn read(policies: &Policies, tx: &mut Tx<'_>, call: TotalsRead) -> Re
 
 /// Adds stored totals to `sum` in time order, and returns the time at which it stopped.
 fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> Result<i64, Abort> {
-    let (query, mut work) = (&call.query, 0);
+    let query = &call.query;
+    let mut work = 0;
     for (width_us, times) in query.periods(call.from_us) {
         let mut last_us = times.start;
         if work > call.work {
@@ -121,7 +126,8 @@ fn read_stored(partition: Partition<'_>, call: &TotalsRead, sum: &mut Cells) -> 
                 return Ok(row.at());
             }
             let cells = if query.allows_policy(row.policy()) { cells::decode(row.cells())? } else { vec![] };
-            (work, last_us) = (work + 1 + cells.len() as u32, row.at());
+            work = work + 1 + cells.len() as u32;
+            last_us = row.at();
             sum.extend(cells.into_iter().filter_map(|cell| query.project(cell)));
         }
         work += LOOKUP_WORK;

@@ -47,13 +47,16 @@ impl<'a> Decision<'a> {
         let row = TollgateDecisionsRef::from(row);
         let mut stored = StoredDecision::read(row.decision()).map_err(undecodable)?;
         let reader = viewer.reader(&stored.pack, &stored.policy);
-        reader.iter().for_each(|reader| stored.adapt_to(&reader.policy.event));
+        for reader in reader.iter() {
+            stored.adapt_to(&reader.policy.event);
+        }
         Ok(Decision { viewer, partitions, home, id: id_of(row.id()), stored, reader, label: OnceCell::new() })
     }
 
     /// Returns a column of `tollgate.decisions`.
     pub(super) fn column(&self, name: &str) -> Datum {
-        let (stored, evaluation) = (&self.stored, &self.stored.evaluation);
+        let stored = &self.stored;
+        let evaluation = &self.stored.evaluation;
         match name {
             "decision_id" => hex(&self.id).into(),
             "decided_at" => Datum::Timestamp(stored.decided_us),
@@ -72,7 +75,9 @@ impl<'a> Decision<'a> {
     }
 
     fn event_column(&self, reader: &PolicyReader, name: &str) -> Option<Datum> {
-        let (policy, event, values) = (&reader.policy, &reader.policy.event, &self.stored.event);
+        let policy = &reader.policy;
+        let event = &reader.policy.event;
+        let values = &self.stored.event;
         let label = || self.label.get_or_init(|| self.find_label(reader)).as_deref();
         Some(match name {
             "event_id" => {
@@ -95,7 +100,7 @@ impl<'a> Decision<'a> {
     fn version(&self) -> Option<u32> {
         let versions = self.viewer.versions.get_or_init(|| {
             let rows = Vec::from_iter(self.partitions[0].scan(self.viewer.table(TollgateDeployments::ID)));
-            let mut rows = Vec::from_iter(rows.iter().map(|row| TollgateDeploymentsRef::from(row.row())));
+            let mut rows: Vec<_> = rows.iter().map(|row| TollgateDeploymentsRef::from(row.row())).collect();
             rows.sort_by_key(|row| (row.pack(), row.serial()));
             let packs = rows.chunk_by(|a, b| a.pack() == b.pack());
             packs.map(|rows| (rows[0].pack().to_string(), Versions::of(rows.iter().copied()))).collect()
@@ -105,13 +110,19 @@ impl<'a> Decision<'a> {
 
     /// Returns the label in the event's row, where SQL and bulk loads can also have written it.
     fn find_label(&self, reader: &PolicyReader) -> Option<String> {
-        let (event, values, at_us) = (&reader.policy.event, &self.stored.event, self.stored.at_us);
-        let (table, label, id) = (self.viewer.catalog.table(event.table), event.label?, event.id?);
-        let (id_column, rows) = (event.column_of(id)?, self.home.reader(event.table));
+        let event = &reader.policy.event;
+        let values = &self.stored.event;
+        let at_us = self.stored.at_us;
+        let table = self.viewer.catalog.table(event.table);
+        let label = event.label?;
+        let id = event.id?;
+        let id_column = event.column_of(id)?;
+        let rows = self.home.reader(event.table);
         let has_id = |row: &RowCow<'_>| column_value(table, row.row(), id_column) == values[id];
         let key_part = |column: &usize| {
             let ColumnSource::Value(value) = *event.column_sources.get(*column)? else { return None };
-            let (value, column_type) = (&values[value], table.columns[*column].column_type);
+            let value = &values[value];
+            let column_type = table.columns[*column].column_type;
             (column_type.is_integer() || matches!(value, Value::Varchar(_)))
                 .then(|| encoded(value, column_type))
         };

@@ -175,7 +175,8 @@ pub fn definitions() -> impl Iterator<Item = &'static ViewDefinition> {
 
 /// Returns the system views for one SQL request. `policies` must have been compiled against `catalog`.
 pub fn views(policies: &Policies, catalog: &Arc<Catalog>, masks_personal: bool) -> Vec<Arc<dyn SystemView>> {
-    let (policies, catalog) = (policies.clone(), catalog.clone());
+    let policies = policies.clone();
+    let catalog = catalog.clone();
     let (tables, readers, versions) = Default::default();
     let viewer = Arc::new(Viewer { policies, catalog, masks_personal, tables, readers, versions });
     VIEWS.map(|(definition, scan)| Arc::new(View { definition, scan, viewer: viewer.clone() }) as _).into()
@@ -210,7 +211,8 @@ impl Viewer {
     fn readers(&self) -> &[PolicyReader] {
         let reader = |policy: &Arc<Policy>| {
             let masked = self.masks_personal.then(|| PersonalNames::of(policy, &self.catalog));
-            let (masked, event) = (masked.unwrap_or_default(), &policy.event);
+            let masked = masked.unwrap_or_default();
+            let event = &policy.event;
             PolicyReader {
                 masks_key: masked.occurs_in(&event.names[policy.home()]),
                 masks_label: event.label.is_some_and(|label| masked.occurs_in(&event.column_names[label])),

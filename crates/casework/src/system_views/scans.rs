@@ -48,7 +48,9 @@ fn get<'a>(table: TableReader<'a>, id: &[u8]) -> Option<RowCow<'a>> {
 fn in_range<'a>(table: TableReader<'a>, prefix: Option<i64>, times: &RangeInclusive<i64>) -> RowStream<'a> {
     let [from, to] = [*times.start(), *times.end()].map(|time| {
         let mut encoded = Vec::new();
-        prefix.into_iter().chain([time]).for_each(|it| key::push_integer(it, Type::BigInt, &mut encoded));
+        for it in prefix.into_iter().chain([time]) {
+            key::push_integer(it, Type::BigInt, &mut encoded);
+        }
         encoded
     });
     table.index_range(0, Bound::Included(&from), Bound::Included(&to), Direction::Forward)
@@ -69,7 +71,8 @@ fn candidates<'a>(
         }),
         key => key.map(|(_, id)| parse_id(id).into_iter().collect()),
     };
-    let (table, times) = (viewer.table(table), filter.times.clone());
+    let table = viewer.table(table);
+    let times = filter.times.clone();
     partitions.iter().flat_map(move |&partition| {
         let table = partition.reader(table);
         let rows: RowStream<'a> = match ids.clone() {
@@ -248,11 +251,13 @@ impl Groups {
     }
 
     fn count(&mut self, decision: &Decision<'_>, by_rule: bool) {
-        let (stored, result) = (&decision.stored, &decision.stored.evaluation);
+        let stored = &decision.stored;
+        let result = &decision.stored.evaluation;
         if stored.extras.import.is_some() {
             return;
         }
-        let (policy, currency) = (format!("{}.{}", stored.pack, stored.policy), decision.column("currency"));
+        let policy = format!("{}.{}", stored.pack, stored.policy);
+        let currency = decision.column("currency");
         let is_fraud = if let Datum::Boolean(it) = decision.column("is_fraud") { Some(it) } else { None };
         let amount = decision.column("amount").numeric().to_decimal().map_or(0, |it| it.0);
         let no_rule = ["".into()];
@@ -271,16 +276,19 @@ pub(super) fn totals<const BY_RULE: bool>(
     sink: ViewSink<'_>,
 ) -> Result<(), SqlError> {
     let measure = if BY_RULE { Measure::Rule } else { Measure::Decisions };
-    let mut sources = Vec::from_iter(partitions.iter().map(|&home| {
-        let table = |table| home.reader(viewer.table(table));
-        let progress = table(TollgateIndexer::ID).rows(Direction::Forward).next();
-        let watermark_us =
-            progress.map_or(i64::MIN, |row| TollgateIndexerRef::from(row.row()).watermark_us());
-        let from_us = watermark_us.max(*filter.times.start());
-        let uncounted = from_us..=filter.times.end().saturating_add(MINUTE_US).max(from_us);
-        let stored = in_range(table(TollgateTotals::ID), Some(MINUTE_US), &filter.times);
-        (home, stored.peekable(), in_range(table(TollgateDecisions::ID), None, &uncounted).peekable())
-    }));
+    let mut sources: Vec<_> = partitions
+        .iter()
+        .map(|&home| {
+            let table = |table| home.reader(viewer.table(table));
+            let progress = table(TollgateIndexer::ID).rows(Direction::Forward).next();
+            let watermark_us =
+                progress.map_or(i64::MIN, |row| TollgateIndexerRef::from(row.row()).watermark_us());
+            let from_us = watermark_us.max(*filter.times.start());
+            let uncounted = from_us..=filter.times.end().saturating_add(MINUTE_US).max(from_us);
+            let stored = in_range(table(TollgateTotals::ID), Some(MINUTE_US), &filter.times);
+            (home, stored.peekable(), in_range(table(TollgateDecisions::ID), None, &uncounted).peekable())
+        })
+        .collect();
     let of_total = |row: &RowCow<'_>| TollgateTotalsRef::from(row.row()).at();
     let of_decision =
         |row: &RowCow<'_>| TollgateDecisionsRef::from(row.row()).at().div_euclid(MINUTE_US) * MINUTE_US;

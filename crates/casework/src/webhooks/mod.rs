@@ -176,7 +176,8 @@ fn list(tx: &mut MultiTx<'_>, _: WebhookList) -> Result<Vec<WebhookStatus>, Abor
 }
 
 fn save(tx: &mut MultiTx<'_>, call: WebhookSave) -> Result<Option<WebhookStatus>, Abort> {
-    let (name, count) = (call.name, tx.partition(0).read().tollgate_webhooks().scan().count());
+    let name = call.name;
+    let count = tx.partition(0).read().tollgate_webhooks().scan().count();
     let mut webhook = match (Webhook::load(tx, &name)?, call.is_new) {
         (Some(webhook), false) => webhook,
         (None, false) => return Ok(None),

@@ -169,7 +169,8 @@ pub(super) fn rows<'a>(
 pub(super) fn fetch(tx: &mut MultiTx<'_>, call: WebhookFetch) -> Result<Option<Batch>, Abort> {
     let Some(webhook) = Webhook::load(tx, &call.name)? else { return Ok(None) };
     let limit = if webhook.disabled_reason.is_some() { 0 } else { usize::from(call.limit) };
-    let (now_us, stores) = (tx.now_us(), &*tx.stores());
+    let now_us = tx.now_us();
+    let stores = &*tx.stores();
     let retrying = || rows(stores[0], &call.name, DeliveryState::Retrying);
     // Retries get half of the batch, so that they cannot starve new messages.
     let due = retrying().take(limit / 2).take_while(|row| row.due() <= now_us);
@@ -216,7 +217,8 @@ pub(super) fn backoff_us(attempts: i32, random: u64) -> i64 {
 pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, Abort> {
     let found = Webhook::load(tx, &call.webhook.name)?;
     let Some(mut webhook) = found.filter(|it| it.created_us == call.webhook.created_us) else { return Ok(0) };
-    let (now_us, dropped_before) = (tx.now_us(), webhook.dropped);
+    let now_us = tx.now_us();
+    let dropped_before = webhook.dropped;
     for Attempt { message, error } in call.attempts {
         if let Some(Source { event, partition, offset }) = message.source {
             let position = webhook.position(tx.stores()[usize::from(partition)], event);
@@ -230,7 +232,8 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
         }
         let Some(error) = error else {
             tx.partition(0).tollgate_deliveries().delete(&webhook.name, &message.id)?;
-            (webhook.delivered, webhook.last_success_us) = (webhook.delivered + 1, Some(now_us));
+            webhook.delivered = webhook.delivered + 1;
+            webhook.last_success_us = Some(now_us);
             continue;
         };
         enqueue(tx, &webhook.name, &message, &error)?;
@@ -238,7 +241,8 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
             webhook.disabled_reason = Some("the endpoint responded with 410 Gone".to_string());
         }
         webhook.failed_attempts += 1;
-        (webhook.last_failure_us, webhook.last_error) = (Some(now_us), Some(clip(&error.message).into()));
+        webhook.last_failure_us = Some(now_us);
+        webhook.last_error = Some(clip(&error.message).into());
     }
     webhook.dropped += purge(tx, &webhook.name, now_us - RETENTION_US)?;
     webhook.store(tx)?;
@@ -247,7 +251,8 @@ pub(super) fn record(tx: &mut MultiTx<'_>, call: WebhookRecord) -> Result<u64, A
 
 /// Schedules the next attempt for a message, or marks it as failed.
 fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &AttemptError) -> Result<(), Abort> {
-    let (now_us, tx) = (tx.now_us(), &mut tx.partition(0));
+    let now_us = tx.now_us();
+    let tx = &mut tx.partition(0);
     let (first_attempt, attempts) = match tx.read().tollgate_deliveries().get(name, &message.id) {
         Some(row) => (row.first_attempt(), row.attempts().saturating_add(1)),
         // The message was erased during the attempt.
@@ -255,9 +260,10 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
         None => (now_us, 1),
     };
     let random = FxBuildHasher.hash_one((&message.id, attempts));
-    let (state, delay_us) = match now_us - first_attempt < RETRY_PERIOD_US {
-        true => (DeliveryState::Retrying, backoff_us(attempts, random).max(error.retry_after_us)),
-        false => (DeliveryState::Failed, 0),
+    let (state, delay_us) = if now_us - first_attempt < RETRY_PERIOD_US {
+        (DeliveryState::Retrying, backoff_us(attempts, random).max(error.retry_after_us))
+    } else {
+        (DeliveryState::Failed, 0)
     };
     tx.tollgate_deliveries().upsert(TollgateDeliveries {
         webhook: name,
@@ -274,7 +280,8 @@ fn enqueue(tx: &mut MultiTx<'_>, name: &str, message: &Outgoing, error: &Attempt
 
 /// Deletes messages that were due before `before_us`, and failed ones beyond the limit. Returns their number.
 pub(super) fn purge(tx: &mut MultiTx<'_>, name: &str, before_us: i64) -> Result<u64, Abort> {
-    let (store, mut ids) = (&*tx.stores()[0], Vec::new());
+    let store = &*tx.stores()[0];
+    let mut ids = Vec::new();
     let excess = rows(store, name, DeliveryState::Failed).count().saturating_sub(QUEUE_MAX);
     for (state, excess) in [(DeliveryState::Retrying, 0), (DeliveryState::Failed, excess)] {
         let oldest = rows(store, name, state).take(STEP_ROWS).enumerate();

@@ -24,7 +24,8 @@ impl World {
     }
 
     fn run<C, A>(&mut self, procedure: fn(&mut MultiTx<'_>, C) -> Result<A, Abort>, call: C) -> A {
-        let (ring, tables) = (Ring::new(2), builtin::table_ids_in(self.stores[0].catalog()));
+        let ring = Ring::new(2);
+        let tables = builtin::table_ids_in(self.stores[0].catalog());
         self.now_us += 1;
         procedure(&mut MultiTx::new(self.stores.iter_mut().collect(), &ring, &tables, self.now_us, 1), call)
             .unwrap()
@@ -37,7 +38,8 @@ impl World {
     /// Publishes findings whose IDs are consecutive numbers.
     fn publish(&mut self, count: u64) {
         for id in self.published..self.published + count {
-            let (store, row) = (&mut self.stores[id as usize % 2], vec![Value::Varchar(id.to_string()); 12]);
+            let store = &mut self.stores[id as usize % 2];
+            let row = vec![Value::Varchar(id.to_string()); 12];
             let stream = EventType::FindingCreated.table(store);
             dynamic::insert(store, stream, &row, id as i64).unwrap();
         }
@@ -47,14 +49,18 @@ impl World {
     /// Sends the next batch to an endpoint, without recording the results.
     fn attempt(&mut self, endpoint: fn(u64) -> u16) -> Option<WebhookRecord> {
         let batch = self.run(fetch, WebhookFetch { name: "w".into(), limit: 4 })?;
-        let attempts = Vec::from_iter(batch.messages.into_iter().map(|message| {
-            let id = message.id.parse().unwrap();
-            let status = Some(endpoint(id)).filter(|status| *status != 200);
-            self.received.extend(status.is_none().then_some(id));
-            let retry_after_us = if status == Some(429) { DELAY_MAX_US } else { 0 };
-            let error = status.map(|_| AttemptError { status, message: "failed".into(), retry_after_us });
-            Attempt { message, error }
-        }));
+        let attempts: Vec<_> = batch
+            .messages
+            .into_iter()
+            .map(|message| {
+                let id = message.id.parse().unwrap();
+                let status = Some(endpoint(id)).filter(|status| *status != 200);
+                self.received.extend(status.is_none().then_some(id));
+                let retry_after_us = if status == Some(429) { DELAY_MAX_US } else { 0 };
+                let error = status.map(|_| AttemptError { status, message: "failed".into(), retry_after_us });
+                Attempt { message, error }
+            })
+            .collect();
         (batch.has_expired || !attempts.is_empty())
             .then_some(WebhookRecord { webhook: batch.webhook, attempts })
     }
@@ -75,7 +81,8 @@ impl World {
 
 #[test]
 fn rejected_messages_do_not_block_others_and_can_be_retried_after_failing() {
-    let (mut world, endpoint) = (World::new(), |id| if id < 10 { 500 } else { 200 });
+    let mut world = World::new();
+    let endpoint = |id| if id < 10 { 500 } else { 200 };
     world.publish(30);
     assert_eq!(world.drain(0, endpoint), [20, 0, 10, 0, 0]);
     assert_eq!(world.drain(RETRY_PERIOD_US, endpoint), [20, 0, 0, 10, 0]);

@@ -228,9 +228,11 @@ impl Checker<'_> {
         let Some(smallest) = sizes.next() else {
             return Err(self.error(argument.span, "regular expressions exceed the total size limit"));
         };
-        let (mut bytes, mut pattern) = (*smallest, build(smallest));
+        let mut bytes = *smallest;
+        let mut pattern = build(smallest);
         while let (Err(regex::Error::CompiledTooBig(_)), Some(larger)) = (&pattern, sizes.next()) {
-            (bytes, pattern) = (*larger, build(larger));
+            bytes = *larger;
+            pattern = build(larger);
         }
         let pattern = pattern.map_err(|error| {
             let error = error.to_string();

@@ -350,7 +350,8 @@ fn is_identifier(name: &str) -> bool {
 
 /// Evaluates a node whose operands are all constant. Returns `None` if it cannot be folded.
 fn fold_constant(code: &Code, id: NodeId) -> Option<Scalar<'static>> {
-    let (mut parts, mut constants) = (0, 0);
+    let mut parts = 0;
+    let mut constants = 0;
     code.visit_parts(id, |part| {
         parts += 1;
         constants += usize::from(code.constant(part).is_some());

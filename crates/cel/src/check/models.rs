@@ -22,7 +22,8 @@ impl Checker<'_> {
         if is_valid || expected == InputKind::Unused {
             return Ok(ModelInput(Subexpression { origin: self.origin(syntax.span), node }));
         }
-        let (text, kind) = (self.text(syntax.span), kind.description());
+        let text = self.text(syntax.span);
+        let kind = kind.description();
         let message = format!("`{text}` is {kind}, but the model was trained with {remedy}");
         Err(self.error(syntax.span, message))
     }

@@ -64,8 +64,8 @@ impl Checker<'_> {
         if kind != Kind::Bool {
             return self.node(node, kind, span);
         }
-        let (number, one) =
-            (self.node(node, Kind::Integer, span)?, self.constant(&Scalar::Integer(1), span)?);
+        let number = self.node(node, Kind::Integer, span)?;
+        let one = self.constant(&Scalar::Integer(1), span)?;
         self.node(Node::CompareIntegers(crate::syntax::Operator::Equal, number, one), kind, span)
     }
 
@@ -168,7 +168,8 @@ impl Checker<'_> {
                 Err(self.error(name.span, message))
             }
             Resolved::Scalar(node) => {
-                let (text, kind) = (self.text(receiver.span), self.builder.code.kind(node).description());
+                let text = self.text(receiver.span);
+                let kind = self.builder.code.kind(node).description();
                 Err(self.error(name.span, format!("`{text}` is {kind} and has no field `{}`", name.text)))
             }
             other => Err(self.not_scalar_error(receiver.span, &other)),
@@ -227,7 +228,8 @@ impl Checker<'_> {
             return Err(self.error(name.span, message));
         };
         let definition = &table.columns[column];
-        let (column_type, default_now) = (definition.column_type, definition.default_now);
+        let column_type = definition.column_type;
+        let default_now = definition.default_now;
         let location = ColumnLocation::new(table.layout.slots[column], column_type);
         let value = definition.default.clone();
         let default = if default_now {

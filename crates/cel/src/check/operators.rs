@@ -47,7 +47,8 @@ impl Checker<'_> {
             return Ok(*only);
         }
         let (left, right) = parts.split_at(parts.len() / 2);
-        let (left, right) = (self.join(left, join, span)?, self.join(right, join, span)?);
+        let left = self.join(left, join, span)?;
+        let right = self.join(right, join, span)?;
         self.node(join(left, right), Kind::Bool, span)
     }
 
@@ -66,7 +67,8 @@ impl Checker<'_> {
 
     pub(super) fn conditional(&mut self, parts: &[Syntax<'_>], span: Span) -> Checked<NodeId> {
         let condition = self.boolean(&parts[0])?;
-        let (if_true, if_false) = (self.scalar(&parts[1])?, self.scalar(&parts[2])?);
+        let if_true = self.scalar(&parts[1])?;
+        let if_false = self.scalar(&parts[2])?;
         let (if_true, if_false, kind) = match (self.kind(if_true), self.kind(if_false)) {
             (left, right) if left == right => (if_true, if_false, left),
             (left, right) if left.is_number() && right.is_number() => {
@@ -97,7 +99,8 @@ impl Checker<'_> {
             return self.membership(left, right, span);
         }
         let is_comparison = operator.precedence() == 1;
-        let (first, second) = (self.resolve(left)?, self.resolve(right)?);
+        let first = self.resolve(left)?;
+        let second = self.resolve(right)?;
         if is_comparison && let (Resolved::Null, other) | (other, Resolved::Null) = (&first, &second) {
             let side = if matches!(first, Resolved::Null) { right } else { left };
             let not = if operator == Operator::Equal { "!" } else { "" };
@@ -153,7 +156,8 @@ impl Checker<'_> {
                 Err(self.error(right.span, message))
             }
             Resolved::Scalar(node) if self.kind(node) == Kind::Text => {
-                let (part, whole) = (self.text(left.span), self.text(right.span));
+                let part = self.text(left.span);
+                let whole = self.text(right.span);
                 Err(self
                     .error(span, format!("`in` does not apply to a string; use {whole}.contains({part})")))
             }
@@ -171,8 +175,10 @@ impl Checker<'_> {
         right: (NodeId, Span),
         span: Span,
     ) -> Checked<NodeId> {
-        let (mut first, mut second) = (left.0, right.0);
-        let (kind, other) = (self.kind(first), self.kind(second));
+        let mut first = left.0;
+        let mut second = right.0;
+        let kind = self.kind(first);
+        let other = self.kind(second);
         if kind.is_number() && other.is_number() {
             (first, second) = self.comparable(first, second, span)?;
         } else if kind != other {
@@ -188,7 +194,8 @@ impl Checker<'_> {
     }
 
     fn not_comparable(&self, left: (Kind, Span), right: (Kind, Span), span: Span) -> super::ExpressionError {
-        let (first, second) = (self.text(left.1), self.text(right.1));
+        let first = self.text(left.1);
+        let second = self.text(right.1);
         let hint = match (left.0, right.0) {
             (Kind::Time, Kind::Text) => format!("; use timestamp({second})"),
             (Kind::Duration, Kind::Text) => format!("; use duration({second})"),
@@ -203,7 +210,8 @@ impl Checker<'_> {
             }
             _ => String::new(),
         };
-        let (left, right) = (left.0.description(), right.0.description());
+        let left = left.0.description();
+        let right = right.0.description();
         self.error(span, format!("`{first}` is {left}, but `{second}` is {right}{hint}"))
     }
 
@@ -214,7 +222,8 @@ impl Checker<'_> {
         right: (NodeId, Span),
         span: Span,
     ) -> Checked<NodeId> {
-        let (first, second) = (left.0, right.0);
+        let first = left.0;
+        let second = right.0;
         let (first, second, kind) = match (self.kind(first), operator, self.kind(second)) {
             (kind, _, other) if kind.is_number() && other.is_number() => self.promote(first, second, span)?,
             (Kind::Text, Operator::Add, Kind::Text) => (first, second, Kind::Text),

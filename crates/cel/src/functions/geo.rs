@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn distances() {
-        let (vienna, sydney) = ([48.2082, 16.3738], [-33.8688, 151.2093]);
+        let vienna = [48.2082, 16.3738];
+        let sydney = [-33.8688, 151.2093];
         let distance = distance_km(vienna, sydney).unwrap();
         assert!((15_950.0..16_050.0).contains(&distance), "{distance}");
         assert_eq!(distance_km(vienna, vienna), Some(0.0));

@@ -33,7 +33,7 @@ fn normalize_text(text: &str) -> String {
         let upper = characters.flat_map(char::to_lowercase).flat_map(char::to_uppercase);
         upper.flat_map(char::to_lowercase).nfkc().collect()
     };
-    Vec::from_iter(folded.split_whitespace()).join(" ")
+    folded.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Returns false for Unicode's default ignorable code points, the blank Braille pattern, and control

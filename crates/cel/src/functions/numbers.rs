@@ -76,7 +76,8 @@ fn round(function: Function, number: Scalar<'_>) -> Option<Scalar<'static>> {
             _ => number.trunc(),
         }),
         Scalar::Decimal(Decimal(unscaled)) => {
-            let (below, rest) = (unscaled.div_euclid(DECIMAL_ONE), unscaled.rem_euclid(DECIMAL_ONE));
+            let below = unscaled.div_euclid(DECIMAL_ONE);
+            let rest = unscaled.rem_euclid(DECIMAL_ONE);
             let rounds_up = match function {
                 Function::Floor => false,
                 Function::Ceiling => rest > 0,

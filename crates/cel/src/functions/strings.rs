@@ -52,7 +52,8 @@ pub(super) fn call<'a>(function: Function, arguments: &Arguments<'_, 'a>) -> Out
         }),
         Function::Reverse => Some(text.chars().rev().collect::<String>().into()),
         Function::Replace => {
-            let (part, with) = (arguments.text(1)?, arguments.text(2)?);
+            let part = arguments.text(1)?;
+            let with = arguments.text(2)?;
             let max_len = text.matches(&*part).count().saturating_mul(with.len()).saturating_add(text.len());
             (max_len <= VALUE_BYTES_MAX as usize).then(|| text.replace(&*part, &with).into())
         }

@@ -60,7 +60,8 @@ pub(super) fn with_row<T>(
 impl Conditions {
     pub(super) fn new(code: &Code, aggregate: &Aggregate, signatures: &mut Signatures<'_>) -> Conditions {
         // Narrowing the window must not hide a failure of an earlier filter, or change the rounding.
-        let (mut filters, mut may_narrow) = (Vec::new(), !aggregate.is_rounded(code));
+        let mut filters = Vec::new();
+        let mut may_narrow = !aggregate.is_rounded(code);
         for step in &aggregate.steps {
             let Step::Filter(condition) = *step else { break };
             // Skipping rows would change the number of rows that nested scans count toward their limit.
@@ -68,7 +69,8 @@ impl Conditions {
             if parts.into_iter().any(|part| matches!(code.node(part), Node::Aggregate(_))) {
                 break;
             }
-            let (mut conjuncts, mut pending) = (Vec::new(), vec![condition]);
+            let mut conjuncts = Vec::new();
+            let mut pending = vec![condition];
             while let Some(node) = pending.pop() {
                 if signatures.of_node(node).is_some() {
                     conjuncts.push(Conjunct::Row(node));

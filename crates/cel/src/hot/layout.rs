@@ -231,16 +231,21 @@ fn intersection(left: &Ranges, right: &Ranges) -> Ranges {
 impl Selection {
     /// Evaluates the row-independent parts of the conditions, except those on time.
     pub(super) fn new(conditions: &Conditions, scope: &Scope<'_>) -> Selection {
-        let (mut group, mut ranges, mut failure) = (Vec::new(), vec![(vec![NULL], vec![ALWAYS + 1])], None);
+        let mut group = Vec::new();
+        let mut ranges = vec![(vec![NULL], vec![ALWAYS + 1])];
+        let mut failure = None;
         for conjunct in conditions.conjuncts() {
             let outcome = match conjunct {
                 Conjunct::Event(node) => scope.boolean(node).map(|holds| ranges.retain(|_| holds)),
                 Conjunct::Comparison(comparison @ Comparison { operator, operand, bypass, .. }) => {
                     match bypass.map_or(Ok(false), |bypass| scope.boolean(bypass)) {
                         Ok(true) => continue,
-                        Ok(false) => scope.scalar(operand).map(|operand| match comparison.is_equality() {
-                            true => push_ordered(&operand, &mut group),
-                            false => ranges = intersection(&ranges, &pivot_ranges(operator, &operand)),
+                        Ok(false) => scope.scalar(operand).map(|operand| {
+                            if comparison.is_equality() {
+                                push_ordered(&operand, &mut group)
+                            } else {
+                                ranges = intersection(&ranges, &pivot_ranges(operator, &operand))
+                            }
                         }),
                         Err(_) => return Selection::Unknown,
                     }

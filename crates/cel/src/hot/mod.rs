@@ -59,7 +59,8 @@ pub(crate) struct HotQueries {
 impl HotQueries {
     /// Builds the plan from pairs of query ID and index into `Code::aggregates`, unless there are none.
     pub(crate) fn new(code: &Arc<Code>, queries: &[(usize, usize)]) -> Option<HotQueries> {
-        let (scan, signatures) = (HistoryScan::new(code, queries)?, &mut Signatures::new(code));
+        let scan = HistoryScan::new(code, queries)?;
+        let signatures = &mut Signatures::new(code);
         let query = |&(id, index): &(usize, usize)| (id, Arc::new(Query::new(code, index, signatures)));
         let queries: Vec<_> = queries.iter().map(query).collect();
         let signatures = queries.iter().flat_map(|(_, it)| [it.values_id, it.candidates_id]).collect();
@@ -120,7 +121,7 @@ impl Query {
             Conjunct::Time(operator, bound) => signature((operator, signatures.of_node(bound).ok_or(bound))),
             Conjunct::Event(_) | Conjunct::Other => 0,
         };
-        let filters = conditions.filters.iter().map(|it| Vec::from_iter(it.iter().map(&mut of_conjunct)));
+        let filters = conditions.filters.iter().map(|it| it.iter().map(&mut of_conjunct).collect::<Vec<_>>());
         let candidates_id = signature((&aggregate.windows, Vec::from_iter(filters)));
         let values_id =
             signature((candidates_id, &layout, aggregate.element.map(|it| signatures.of_node(it))));
@@ -183,10 +184,12 @@ impl Query {
         let mut state = AggregateState::new(aggregate, scope)?;
         let narrowed = self.narrow(scope, state.range());
         let range = narrowed.unwrap_or(state.range());
-        let (is_rounded, mut is_unsatisfiable) = (aggregate.is_rounded(scope.code), false);
+        let is_rounded = aggregate.is_rounded(scope.code);
+        let mut is_unsatisfiable = false;
         if let (Some(layout), Some(timeline), Some(_)) = (&self.layout, timeline, narrowed) {
             if !timeline.has_summary(&[self.values_id]) {
-                let (mut probe, mut rows) = (AggregateState::new(aggregate, scope)?, 0);
+                let mut probe = AggregateState::new(aggregate, scope)?;
+                let mut rows = 0;
                 self.visit(scope, range, |row| {
                     rows += 1;
                     rows <= SHORT_ROWS && probe.add(row)
@@ -237,11 +240,13 @@ impl Query {
         let gap_max = if is_cached { GAP_ROWS } else { SHORT_ROWS };
         let mut resume_us = Some(range.until_us);
         while let Some(until_us) = resume_us.take() {
-            let (mut gap, mut candidate_us) = (0, until_us);
+            let mut gap = 0;
+            let mut candidate_us = until_us;
             self.visit(scope, Range { until_us, ..range }, |row| {
                 let time_us = self.aggregate().time_of(row);
                 if self.is_candidate(row) {
-                    (gap, candidate_us) = (0, time_us);
+                    gap = 0;
+                    candidate_us = time_us;
                     return visit(row);
                 }
                 gap += 1;

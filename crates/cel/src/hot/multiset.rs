@@ -208,7 +208,8 @@ impl Children {
                 let first = from.map_or(0, |from| child_index(children, from));
                 let last = to.map_or(children.len() - 1, |to| child_index(children, to));
                 for (index, (_, child)) in (first..).zip(&mut children[first..=last]) {
-                    let (from, to) = (from.filter(|_| index == first), to.filter(|_| index == last));
+                    let from = from.filter(|_| index == first);
+                    let to = to.filter(|_| index == last);
                     if from.is_some() || to.is_some() {
                         child.children.add_range(from, to, mode, total);
                         continue;
@@ -293,7 +294,8 @@ mod tests {
                 break;
             }
             let [start, end] = [from, to].map(|bound| list.partition_point(|other| *other < bound));
-            let (inside, mut total) = (list.get(start..end).unwrap_or_default(), Statistics::default());
+            let inside = list.get(start..end).unwrap_or_default();
+            let mut total = Statistics::default();
             set.add_range(&key(from), &key(to), &mut total);
             assert_eq!(total.count, inside.len() as i64);
             assert_eq!(total.extremes, inside.first().copied().zip(inside.last().copied()));

@@ -50,8 +50,10 @@ fn representative(duplicates: &mut Multiset, prefix: &[u8], operator: Operator) 
 
 impl Summary for Values {
     fn change(&mut self, row: RowRef<'_>, sign: i64) {
-        let (query, key) = (&*self.query, &mut self.scratch);
-        let (layout, aggregate) = (layout_of(query), query.aggregate());
+        let query = &*self.query;
+        let key = &mut self.scratch;
+        let layout = layout_of(query);
+        let aggregate = query.aggregate();
         let is_selectable =
             with_row(&query.code, aggregate, row, |it| layout.encode(aggregate, &query.conditions, it, key));
         match (is_selectable, layout.deduplication) {
@@ -78,17 +80,21 @@ impl Summary for Values {
 
 impl Values {
     pub(super) fn new(query: Arc<Query>) -> Values {
-        let (keys, duplicates) = (Multiset::new(layout_of(&query).mode), Multiset::new(SET));
+        let keys = Multiset::new(layout_of(&query).mode);
+        let duplicates = Multiset::new(SET);
         Values { query, keys, duplicates, irregular_rows: 0, scratch: Key::default() }
     }
 
     /// Reduces the keys in `ranges` for one of the queries that share this summary. For `first` and `last`,
     /// returns the timestamp of the selected row.
     pub(super) fn reduce(&mut self, query: &Query, ranges: &Ranges) -> Outcome<Scalar<'static>> {
-        let (aggregate, payload) = (query.aggregate(), layout_of(query).payload);
+        let aggregate = query.aggregate();
+        let payload = layout_of(query).payload;
         let kind = aggregate.element.map_or(Kind::Integer, |element| query.code.kind(element));
         let mut total = Statistics::default();
-        ranges.iter().for_each(|(from, to)| self.keys.add_range(from, to, &mut total));
+        for (from, to) in ranges.iter() {
+            self.keys.add_range(from, to, &mut total);
+        }
         let Statistics { count, extremes, moments } = total;
         let is_least = matches!(aggregate.reducer, Reducer::Least | Reducer::Oldest | Reducer::OfOldestRow);
         match (aggregate.reducer, payload) {
@@ -118,7 +124,8 @@ impl Values {
     /// Returns the key at `index` among those in `ranges`.
     fn select(&mut self, ranges: &Ranges, mut index: i64) -> &[u8] {
         let rank = ranges.iter().find_map(|(from, to)| {
-            let (rank, end) = (self.keys.rank(from) + index, self.keys.rank(to));
+            let rank = self.keys.rank(from) + index;
+            let end = self.keys.rank(to);
             index = rank - end;
             (rank < end).then_some(rank)
         });

@@ -52,7 +52,8 @@ impl Index {
 
         let mut feature_indexes: FxHashMap<NodeId, usize> = FxHashMap::default();
         let mut by_value: Vec<(NodeId, Vec<(u32, Constant)>)> = Vec::new();
-        let (mut cases, mut residuals) = (Vec::with_capacity(parts.len()), Vec::new());
+        let mut cases = Vec::with_capacity(parts.len());
+        let mut residuals = Vec::new();
         for (number, (condition, case)) in parts.into_iter().enumerate() {
             let first = residuals.len() as u32;
             for Comparison { condition, is_negated, constant } in case {
@@ -72,7 +73,9 @@ impl Index {
         let mut features: Vec<_> = features.collect();
         features.sort_by_key(|feature| !feature.is_direct());
         let mut all_cases = vec![0; words];
-        (0..cases.len()).for_each(|case| all_cases[case / 64] |= 1 << (case % 64));
+        for case in 0..cases.len() {
+            all_cases[case / 64] |= 1 << (case % 64);
+        }
         Index { unindexed: Vec::new(), cases, all_cases, residuals, features }
     }
 }
@@ -104,7 +107,8 @@ fn feature(code: &Code, value: NodeId, comparisons: Vec<(u32, Constant)>, words:
 
 /// Returns the sorted segment boundaries for the comparisons of one value.
 fn constants(comparisons: &[(u32, Constant)]) -> Constants {
-    let (mut numbers, mut texts) = (Vec::new(), Vec::new());
+    let mut numbers = Vec::new();
+    let mut texts = Vec::new();
     for (_, constant) in comparisons {
         match &constant.key {
             Key::Text(text) => texts.push(text.clone()),

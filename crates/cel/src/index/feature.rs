@@ -132,11 +132,14 @@ impl Feature {
         let has_all_sets = count * cases.len() <= SET_WORDS_MAX;
         let changes_max = CHANGES_MAX.min(cases.len() / 2);
         let mut allowed: Vec<u64> = cases.iter().map(|cases| !cases).collect();
-        let (mut sets, mut segments) = (Vec::new(), Vec::new());
-        let (mut saved, mut next) = (0, 0);
+        let mut sets = Vec::new();
+        let mut segments = Vec::new();
+        let mut saved = 0;
+        let mut next = 0;
         for segment in 0..count as u32 {
             while let Some(change) = changes.get(next).filter(|change| change.segment <= segment) {
-                let (word, bit) = (change.case as usize / 64, 1 << (change.case % 64));
+                let word = change.case as usize / 64;
+                let bit = 1 << (change.case % 64);
                 allowed[word] = if change.is_allowed { allowed[word] | bit } else { allowed[word] & !bit };
                 next += 1;
             }
@@ -149,7 +152,8 @@ impl Feature {
                 segments.push(Segment { set, changes: (saved as u32, next as u32) });
             }
         }
-        let (kind, keys) = (code.kind(value), Keys::new(code, value, constants, has_all_sets));
+        let kind = code.kind(value);
+        let keys = Keys::new(code, value, constants, has_all_sets);
         Feature { value, kind, keys, cases, sets: AlignedWords::new(&sets), segments, changes }
     }
 
@@ -212,7 +216,9 @@ impl Feature {
             return self.restrict_by_changes(segment, cases);
         }
         let set = &self.sets.starting_at(segment * cases.len())[..cases.len()];
-        cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
+        for (cases, allowed) in cases.iter_mut().zip(set) {
+            *cases &= allowed;
+        }
     }
 
     /// Implements `restrict` for delta-encoded segments.
@@ -228,9 +234,12 @@ impl Feature {
             let is_in = cases[change.case as usize / 64] >> (change.case % 64) & 1;
             saved |= (is_in as u32) << index;
         }
-        cases.iter_mut().zip(set).for_each(|(cases, allowed)| *cases &= allowed);
+        for (cases, allowed) in cases.iter_mut().zip(set) {
+            *cases &= allowed;
+        }
         for (index, change) in changes.iter().enumerate() {
-            let (word, bit) = (change.case as usize / 64, change.case % 64);
+            let word = change.case as usize / 64;
+            let bit = change.case % 64;
             let is_in = change.is_allowed && saved >> index & 1 == 1;
             cases[word] = cases[word] & !(1 << bit) | u64::from(is_in) << bit;
         }
@@ -238,7 +247,9 @@ impl Feature {
 
     /// Removes all cases that test this feature from `cases`.
     pub(super) fn exclude(&self, cases: &mut [u64]) {
-        cases.iter_mut().zip(&self.cases).for_each(|(cases, dependent)| *cases &= !dependent);
+        for (cases, dependent) in cases.iter_mut().zip(&self.cases) {
+            *cases &= !dependent;
+        }
     }
 }
 

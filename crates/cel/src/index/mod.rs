@@ -36,7 +36,8 @@ fn words_for(cases: usize) -> usize {
 #[inline(always)]
 fn visit_set_bits(words: &[u64], mut visit: impl FnMut(&mut [u32])) {
     const CAPACITY: usize = 128;
-    let (mut indexes, mut count) = ([0; CAPACITY], 0_usize);
+    let mut indexes = [0; CAPACITY];
+    let mut count = 0_usize;
     for (word, mut bits) in words.iter().copied().enumerate() {
         let mut take = |bits: &mut u64| {
             indexes[count % CAPACITY] = (word as u32) << 6 | bits.trailing_zeros();
@@ -136,7 +137,8 @@ impl Index {
         while let [feature, tail @ ..] = rest
             && let Some(set) = feature.direct_set::<WORDS>(scope)
         {
-            (possible, rest) = (std::array::from_fn(|word| possible[word] & set[word]), tail);
+            possible = std::array::from_fn(|word| possible[word] & set[word]);
+            rest = tail;
         }
         // Most events match no rule and stop here. Pass a copy so that the bitset can stay in registers.
         if possible.iter().fold(0, |any, word| any | word) != 0 {
@@ -164,9 +166,13 @@ impl Index {
             self.evaluate_candidates(scope, possible, true, results);
         } else {
             let mut certain = possible.to_vec();
-            missing.iter().for_each(|feature| feature.exclude(&mut certain));
+            for feature in missing.iter() {
+                feature.exclude(&mut certain);
+            }
             self.evaluate_candidates(scope, &certain, true, results);
-            possible.iter_mut().zip(&certain).for_each(|(possible, certain)| *possible &= !certain);
+            for (possible, certain) in possible.iter_mut().zip(&certain) {
+                *possible &= !certain;
+            }
             self.evaluate_candidates(scope, possible, false, results);
         }
         debug_assert!(results.matched.is_sorted());
@@ -186,14 +192,16 @@ impl Index {
     ) {
         visit_set_bits(cases, |numbers| {
             // Overwrite the case numbers in place with the deduplicated true conditions.
-            let (mut count, mut last) = (0, results.matched.last().copied());
+            let mut count = 0;
+            let mut last = results.matched.last().copied();
             for index in 0..numbers.len() {
                 let case = &self.cases[numbers[index] as usize];
                 let is_settled = are_certain && case.residuals.0 == case.residuals.1;
                 if last != Some(case.condition)
                     && (is_settled || self.evaluate_case(scope, case, are_certain, results))
                 {
-                    (numbers[count], last) = (case.condition, Some(case.condition));
+                    numbers[count] = case.condition;
+                    last = Some(case.condition);
                     count += 1;
                 }
             }

@@ -31,7 +31,8 @@ struct Bucket {
 impl Thresholds {
     /// Builds the table. `sorted` must be non-empty and in ascending order.
     pub(super) fn new(sorted: Vec<i64>) -> Thresholds {
-        let (lowest, highest) = (sorted[0], sorted[sorted.len() - 1]);
+        let lowest = sorted[0];
+        let highest = sorted[sorted.len() - 1];
         let span = highest.abs_diff(lowest);
         let shift = u64::BITS - (span / (BUCKETS_PER_THRESHOLD * sorted.len() as u64)).leading_zeros();
         let mut end = 0;

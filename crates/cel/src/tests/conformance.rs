@@ -43,7 +43,8 @@ impl Case {
             Err(error) => return Outcome::Unsupported(error_category(&error.to_string())),
         };
         let program = compiler.finish();
-        let (event, world) = (policy.event(&[]), policy.world());
+        let event = policy.event(&[]);
+        let world = policy.world();
         let value = program.value(id, &event, NOW, &program.observe(&event, NOW, &world));
         let typed = || self.typed_result.as_ref()?.get("result");
         let expected = self.value.as_ref().or_else(typed);
@@ -115,7 +116,8 @@ fn cel_conformance_suite() {
     let file = file().expect("the CEL conformance suite is not installed; run `cargo xtask tools`");
     let cases = std::fs::read(file).expect("the file is readable");
     let cases: Vec<Case> = serde_json::from_slice(&cases).expect("the suite is valid JSON");
-    let (mut same, mut different) = (0, String::new());
+    let mut same = 0;
+    let mut different = String::new();
     let mut unsupported: BTreeMap<String, usize> = BTreeMap::new();
     for case in cases.iter().filter(|case| !case.check_only) {
         match case.outcome() {

@@ -126,14 +126,16 @@ impl Fixture {
 
     /// Deletes a row and returns its second.
     fn delete(&mut self, index: usize) -> i64 {
-        let ((partition, row), table) = (self.rows.remove(index), self.policy.table("sales"));
+        let (partition, row) = self.rows.remove(index);
+        let table = self.policy.table("sales");
         assert!(dynamic::delete_row(&mut self.stores[partition], table, row.as_ref()).unwrap());
         (row.as_ref().integer(8, 8) - NOW) / SECOND
     }
 
     /// Commits all writes and moves the rows to disk.
     fn flush(&mut self) {
-        let (tables, cache) = (&BTreeSet::from([self.policy.table("sales")]), &SegmentCache::new(1 << 20));
+        let tables = &BTreeSet::from([self.policy.table("sales")]);
+        let cache = &SegmentCache::new(1 << 20);
         for (store, disk) in self.stores.iter_mut().zip(&mut self.disks) {
             store.release_to(store.mark());
             let flush = store.freeze().flush(FlushOptions { tables, bytes_min: 0, cache }, disk).unwrap();
@@ -142,7 +144,8 @@ impl Fixture {
     }
 
     fn with_inputs<T>(&self, has_cache: bool, work: impl FnOnce(&Inputs<'_>) -> T) -> T {
-        let (stores, index) = (&Vec::from_iter(&self.stores), (self.stores.len() > 1).then_some(1));
+        let stores = &Vec::from_iter(&self.stores);
+        let index = (self.stores.len() > 1).then_some(1);
         let timeline = Timeline { stores, table: self.policy.table("sales"), index, key: &Value::BigInt(0) };
         work(&Inputs { timeline, has_cache, visited: Cell::new(0) })
     }
@@ -150,7 +153,9 @@ impl Fixture {
     /// Returns the observations and the number of rows scanned. Asserts that they do not depend on the cache,
     /// and that those within the scan limit equal a plain scan.
     fn observe(&self, program: &Program, second: i64, sale: &Sale) -> (Vec<Observed>, usize) {
-        let (code, event, at_us) = (program.code(), &self.policy.event(sale), NOW + second * SECOND);
+        let code = program.code();
+        let event = &self.policy.event(sale);
+        let at_us = NOW + second * SECOND;
         let observe =
             |inputs: &Inputs<'_>| (program.observe(event, at_us, inputs).values, inputs.visited.get());
         let [(found, visited), (uncached, _)] = [true, false].map(|cache| self.with_inputs(cache, observe));
@@ -241,19 +246,25 @@ const REDUCERS: &[&str] = &[
 #[test]
 fn hot_keys_match_a_plain_scan_under_random_changes() {
     for seed in 0..4 {
-        let (mut fixture, random) =
-            (Fixture::new(1 + seed as usize % 3, seed), &mut SmallRng::seed_from_u64(seed));
-        let chains = Vec::from_iter(REDUCERS.iter().chain(REDUCERS).map(|reducer| {
-            let count = *[0, 1, 1, 1, 2].choose(random).unwrap();
-            let filters: String =
-                FILTERS.choose_multiple(random, count).map(|it| format!(".filter(p, {it})")).collect();
-            format!("{}{filters}{reducer}", WINDOWS.choose(random).unwrap())
-        }));
+        let mut fixture = Fixture::new(1 + seed as usize % 3, seed);
+        let random = &mut SmallRng::seed_from_u64(seed);
+        let chains: Vec<_> = REDUCERS
+            .iter()
+            .chain(REDUCERS)
+            .map(|reducer| {
+                let count = *[0, 1, 1, 1, 2].choose(random).unwrap();
+                let filters: String =
+                    FILTERS.choose_multiple(random, count).map(|it| format!(".filter(p, {it})")).collect();
+                format!("{}{filters}{reducer}", WINDOWS.choose(random).unwrap())
+            })
+            .collect();
         let program = fixture.program(&chains, [10_000, 150][seed as usize % 2]);
-        (-270..0).for_each(|row| fixture.insert_random(row / 2));
+        for row in -270..0 {
+            fixture.insert_random(row / 2);
+        }
         for now in -12..12 {
-            let (marks, rows) =
-                (Vec::from_iter(fixture.stores.iter().map(Store::mark)), fixture.rows.clone());
+            let marks: Vec<_> = fixture.stores.iter().map(Store::mark).collect();
+            let rows = fixture.rows.clone();
             let relabeled = fixture.delete(random.random_range(0..rows.len()));
             fixture.delete(0);
             for second in [now, now, relabeled, now - random.random_range(0..150)] {
@@ -262,7 +273,9 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
             let sale = fixture.random_sale();
             fixture.observe(&program, now - [0, 0, 0, 1, 5, -3, 60].choose(random).unwrap(), &sale);
             if random.random_ratio(1, 4) {
-                fixture.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+                for (store, mark) in fixture.stores.iter_mut().zip(marks) {
+                    store.rollback_to(mark);
+                }
                 fixture.rows = rows;
             } else if random.random_ratio(1, 8) {
                 fixture.flush();
@@ -272,7 +285,8 @@ fn hot_keys_match_a_plain_scan_under_random_changes() {
 }
 
 fn numbered_sale(number: i64) -> Sale {
-    let (card, rate) = (Value::Varchar(number.to_string()), Value::Float(number as f64 / 10.0));
+    let card = Value::Varchar(number.to_string());
+    let rate = Value::Float(number as f64 / 10.0);
     let label = Value::from(if number == 5 { "bad" } else { "ok" });
     vec![("cents", Value::BigInt(number)), ("card", card), ("rate", rate), ("label", label)]
 }
@@ -302,7 +316,9 @@ fn a_hot_key_is_scanned_only_once() {
     for partitions in [1, 3] {
         let mut fixture = Fixture::new(partitions, 0);
         let program = fixture.program(&chains, 100);
-        (0..1000).for_each(|second| fixture.insert(second, numbered_sale(second)));
+        for second in 0..1000 {
+            fixture.insert(second, numbered_sale(second));
+        }
         for second in [1000, 1003, 1001] {
             let (found, visited) = fixture.observe(&program, second, &numbered_sale(second));
             assert!(!found.contains(&Observed::ScanLimit));
@@ -316,7 +332,9 @@ fn a_hot_key_is_scanned_only_once() {
 #[test]
 fn statistics_of_long_windows_are_accurate() {
     let mut fixture = Fixture::new(1, 0);
-    (0..1000).for_each(|second| fixture.insert(second, numbered_sale(second)));
+    for second in 0..1000 {
+        fixture.insert(second, numbered_sale(second));
+    }
     let deviation = (1000.0 * 1001.0 / 12.0_f64).sqrt();
     for (chain, expected) in [
         (".stddev(p, p.cents - 9000000000000000000)", deviation),
@@ -338,7 +356,9 @@ fn statistics_of_long_windows_are_accurate() {
 fn the_scan_limit_is_exact_and_ignores_the_order_of_ties() {
     for (partitions, rows, seconds) in [(1, 200, 1), (1, 201, 1), (3, 200, 0), (3, 201, 0), (1, 900, 0)] {
         let mut fixture = Fixture::new(partitions, 0);
-        (0..rows).for_each(|number| fixture.insert(number * seconds, numbered_sale(number)));
+        for number in 0..rows {
+            fixture.insert(number * seconds, numbered_sale(number));
+        }
         let observe =
             |chain| fixture.observe(&fixture.program(&[chain], 200), rows, &numbered_sale(rows - 1));
         let (found, visited) = observe(".sum(p, p.cents + cents)");
@@ -359,7 +379,9 @@ fn nested_scans_share_a_larger_limit() {
         [(141, Observed::Bool(false)), (142, Observed::ScanLimit), (900, Observed::ScanLimit)]
     {
         let mut fixture = Fixture::new(1, 0);
-        (0..rows).for_each(|number| fixture.insert(number, numbered_sale(number)));
+        for number in 0..rows {
+            fixture.insert(number, numbered_sale(number));
+        }
         let program = fixture.program(&[".exists(a, key.sales.exists(b, a.cents + b.cents < 0))"], 200);
         assert_eq!(fixture.observe(&program, rows, &Sale::new()).0, [expected]);
     }
@@ -382,8 +404,11 @@ impl Summary for Probe {
 #[test]
 fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     const BYTES: u64 = 1 << 24;
-    let (mut fixture, changes) = (Fixture::new(2, 0), Arc::new(AtomicUsize::new(0)));
-    (0..1000).for_each(|second| fixture.insert(second, Sale::new()));
+    let mut fixture = Fixture::new(2, 0);
+    let changes = Arc::new(AtomicUsize::new(0));
+    for second in 0..1000 {
+        fixture.insert(second, Sale::new());
+    }
     let slide = |fixture: &Fixture, second: i64| {
         let span = (NOW + (second - 50) * SECOND, NOW + second * SECOND);
         let create = || Probe(changes.clone(), BYTES as usize);
@@ -395,7 +420,9 @@ fn summaries_read_only_window_edges_and_are_evicted_when_idle() {
     assert_eq!(work, [Some(50), Some(2), Some(0), Some(6), None, Some(2), None, None, None, Some(50)]);
     let bytes = |it: &Fixture| it.stores[0].memory()[usize::from(it.policy.table("sales"))].index_bytes;
     assert!(bytes(&fixture) > BYTES);
-    (1000..30_000).for_each(|second| fixture.insert(second, Sale::new()));
+    for second in 1000..30_000 {
+        fixture.insert(second, Sale::new());
+    }
     assert!(bytes(&fixture) < BYTES);
     assert_eq!(slide(&fixture, 100), Some(50));
 }

@@ -258,7 +258,8 @@ fn random_expressions_match_cel_crate() {
     env.add_extension(extensions::strings).unwrap();
     env.add_extension(extensions::math).unwrap();
     let env = Arc::new(env);
-    let (mut values, mut errors) = (0, 0);
+    let mut values = 0;
+    let mut errors = 0;
     for round in 0..ROUNDS {
         let mut generator = Generator(SmallRng::seed_from_u64(round));
         let mut compiler = policy.compiler();

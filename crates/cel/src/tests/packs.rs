@@ -45,8 +45,8 @@ fn transit_rules_match_reference_model() {
             // Some taps arrive out of order.
             let late = [0, 0, 0, SECOND - 1, SECOND, 600 * SECOND, HOUR - 1, HOUR].choose(&mut random);
             let at = clock - late.unwrap();
-            let (station, code) =
-                (random.random_range(0..stations), *[1, 1, 1, -1].choose(&mut random).unwrap());
+            let station = random.random_range(0..stations);
+            let code = *[1, 1, 1, -1].choose(&mut random).unwrap();
 
             let entries = taps.iter().filter(|(_, _, code)| *code == 1);
             let hour: Vec<i16> = entries
@@ -113,7 +113,8 @@ fn reason_templates_render_aggregates() {
         "{entries.within('1h').size()} entries in an hour",
     ];
     let reasons = reasons.map(|reason| compiler.template(reason).unwrap());
-    let (program, mut world) = (compiler.finish(), policy.world());
+    let program = compiler.finish();
+    let mut world = policy.world();
     for (ago, station) in [(HOUR, 1), (HOUR - 1, 2), (5, 3), (0, 3)] {
         let at = Value::Timestamp(NOW - ago);
         let columns = [
@@ -145,7 +146,8 @@ fn payment_rules_match_counter_model() {
     }
     // The payment count and total for each user and calendar period.
     let mut counters: std::collections::BTreeMap<(usize, i64, i64), (u32, i64)> = Default::default();
-    let (mut at, mut hit) = (NOW, std::collections::BTreeSet::new());
+    let mut at = NOW;
+    let mut hit = std::collections::BTreeSet::new();
     for _ in 0..4000 {
         at += [1, 30, 200, 600, 4000].choose(&mut random).unwrap() * SECOND;
         let user = if random.random_ratio(1, 30) { 3 } else { random.random_range(0..3) };
@@ -232,11 +234,13 @@ fn card_rules_match_reference_model() {
 
     let mut random = SmallRng::seed_from_u64(3);
     let mut payments: Vec<(i64, i32, i32, i32, bool)> = Vec::new();
-    let (mut at, mut seen) = (NOW, [0; 3]);
+    let mut at = NOW;
+    let mut seen = [0; 3];
     for _ in 0..1500 {
         // Use whole hours so that some payments fall exactly on window boundaries.
         at += random.random_range(0..12) * HOUR;
-        let (customer, terminal) = (random.random_range(0..6), random.random_range(0..6));
+        let customer = random.random_range(0..6);
+        let terminal = random.random_range(0..6);
         let cents = *[100, 900, 1000, 4000, 22_000, 22_001].choose(&mut random).unwrap();
         let label = |payment: &(i64, i32, i32, i32, bool)| {
             // Labels arrive one week after the payment.
@@ -272,7 +276,9 @@ fn card_rules_match_reference_model() {
             names.into_iter().zip(expected).filter(|(_, hits)| *hits).map(|(name, _)| name).collect();
         let hits = rules.hits(&policy.event(&[("cents", Value::Integer(cents))]), at, &world);
         assert_eq!(hits, expected);
-        names.iter().zip(&mut seen).for_each(|(name, seen)| *seen += i32::from(hits.contains(name)));
+        for (name, seen) in names.iter().zip(&mut seen) {
+            *seen += i32::from(hits.contains(name));
+        }
         payments.push((at, customer, terminal, cents, random.random_ratio(2, 5)));
     }
     assert!(seen.iter().all(|count| *count > 50), "{seen:?}");
@@ -363,7 +369,8 @@ fn transactions_of_tagged_accounts_are_blocked() {
     let rule = compiler.condition("account.risk_level >= 2 && amount > 5000").unwrap();
     let severity = compiler.value("amount > 10000 ? \"high\" : \"medium\"").unwrap();
     let reason = compiler.template("The account has risk level {account.risk_level}, the amount is {amount}");
-    let (reason, program) = (reason.unwrap(), compiler.finish());
+    let reason = reason.unwrap();
+    let program = compiler.finish();
     for level in [None, Some(1), Some(2), Some(3)] {
         for amount in [1, 4999, 5000, 5001, 10_000, 10_001, 12_000] {
             let mut world = policy.world();

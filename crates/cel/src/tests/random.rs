@@ -33,7 +33,8 @@ fn condition(random: &mut SmallRng, depth: u32) -> String {
         return comparison(random);
     }
     let mut part = || condition(random, depth - 1);
-    let (left, right) = (part(), part());
+    let left = part();
+    let right = part();
     match random.random_range(0..6) {
         0 | 1 => format!("({left}) && ({right})"),
         2 | 3 => format!("({left}) || ({right})"),
@@ -250,7 +251,8 @@ fn aggregates_match_naive_model() {
 
 #[test]
 fn precondition_allows_for_single_row_overflow() {
-    let (policy, at) = (policy(), NOW - SECOND);
+    let policy = policy();
+    let at = NOW - SECOND;
     let mut world = policy.world();
     world.add(
         0,
@@ -272,7 +274,8 @@ fn precondition_has_no_false_negatives() {
     let policy = policy();
     let event = policy.event(&[("cents", Value::Integer(3))]);
     let mut random = SmallRng::seed_from_u64(7);
-    let (mut skipped, mut hit) = (0, 0);
+    let mut skipped = 0;
+    let mut hit = 0;
     for _ in 0..600 {
         let mut count = || {
             let window = WINDOWS.choose(&mut random).unwrap().0;
@@ -288,14 +291,17 @@ fn precondition_has_no_false_negatives() {
         let texts = [count(), format!("{} && ({} || !({}))", count(), count(), count())];
         let mut compiler = policy.compiler();
         texts.iter().for_each(|text| _ = compiler.condition(text).unwrap());
-        let (program, mut world) = (compiler.finish(), policy.world());
+        let program = compiler.finish();
+        let mut world = policy.world();
         for _ in 0..10 {
             let hits = program.evaluate(&event, NOW, &program.observe(&event, NOW, &world)).hits().count();
             let may_match = program.may_match(NOW, &world);
             assert!(may_match || hits == 0, "{texts:?} of {world:?}");
-            (skipped, hit) = (skipped + usize::from(!may_match), hit + hits);
+            skipped = skipped + usize::from(!may_match);
+            hit = hit + hits;
             let edge = [-HOUR, -SECOND, 0, SECOND, HOUR].choose(&mut random).unwrap();
-            let (at, cents) = (NOW + edge + random.random_range(-1..=1), random.random_range(0..6));
+            let at = NOW + edge + random.random_range(-1..=1);
+            let cents = random.random_range(0..6);
             let row = [("at", Value::Timestamp(at)), ("cents", Value::Integer(cents))];
             world.add(0, 0, at, policy.row("payments", &row));
         }
@@ -310,14 +316,16 @@ fn explained_values_match_standalone_evaluation() {
     let mut compiler = policy.compiler();
     let conditions = REDUCERS.iter().map(|reducer| format!("(account.payments{}) == cents", reducer.0));
     let conditions = Vec::from_iter(conditions.map(|text| compiler.condition(&text).unwrap()));
-    let (program, mut world) = (compiler.finish(), policy.world());
+    let program = compiler.finish();
+    let mut world = policy.world();
     for cents in [5, 1, 5, 7] {
         let seen = program.observe(&event, NOW, &world);
         for part in conditions.iter().flat_map(|id| program.explain(*id, &event, NOW, &seen)) {
             assert!(part.inputs.len() >= 2, "{part:?}");
             for (piece, shown) in part.inputs {
                 let mut compiler = policy.compiler();
-                let (id, alone) = (compiler.template(&format!("{{{piece}}}")).unwrap(), compiler.finish());
+                let id = compiler.template(&format!("{{{piece}}}")).unwrap();
+                let alone = compiler.finish();
                 assert_eq!(
                     shown,
                     alone.text(id, &event, NOW, &alone.observe(&event, NOW, &world)),

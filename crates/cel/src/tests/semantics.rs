@@ -40,7 +40,8 @@ fn value(
     let policy = policy();
     let mut compiler = policy.compiler();
     let id = compiler.value(text).unwrap_or_else(|error| panic!("{text}: {error}"));
-    let (program, event) = (compiler.finish(), policy.event(event));
+    let program = compiler.finish();
+    let event = policy.event(event);
     let seen = program.observe(&event, NOW, &world(&policy, payments));
     program.value(id, &event, NOW, &seen).map_err(|missing| missing.expression)
 }
@@ -237,7 +238,8 @@ fn explanation_lists_parts_and_inputs() {
     let id = compiler.condition(text).unwrap();
     let reason =
         compiler.template("{{{past.size()}}} payments, {country}, {past.map(p, p.country == '}').size()}");
-    let (reason, program) = (reason.unwrap(), compiler.finish());
+    let reason = reason.unwrap();
+    let program = compiler.finish();
     let event = policy.event(&[("cents", Value::Integer(100))]);
     let world = world(&policy, &[(1, Some(10), None), (2, Some(20), None)]);
     let seen = program.observe(&event, NOW, &world);

@@ -11,7 +11,7 @@ const CENTS: [Option<i32>; 10] =
     [Some(17), Some(-4), Some(250), Some(17), None, Some(1999), Some(3), Some(42), Some(0), Some(615)];
 
 fn assert_true(text: &str) {
-    let payments = Vec::from_iter((1..).zip(CENTS).map(|(age, cents)| (age, cents, None)));
+    let payments: Vec<_> = (1..).zip(CENTS).map(|(age, cents)| (age, cents, None)).collect();
     assert_eq!(truth(&text.replace('H', "account.payments"), &[], &payments), Truth::Yes, "{text}");
 }
 

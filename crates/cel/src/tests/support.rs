@@ -115,7 +115,8 @@ impl Policy {
             table: find(table),
             time: self.catalog.table(find(table)).column(time).unwrap(),
         });
-        let (row, histories) = (row.map(find), histories.collect());
+        let row = row.map(find);
+        let histories = histories.collect();
         self.entities.push(Entity { name: name.to_owned(), row, histories, ledgers: Vec::new() });
         self
     }

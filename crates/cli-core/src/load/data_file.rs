@@ -42,17 +42,20 @@ pub struct DataFile {
 
 impl DataFile {
     pub fn open(path: &Path) -> Result<DataFile> {
-        let (name, current) = (path.display(), Record::default());
+        let name = path.display();
+        let current = Record::default();
         if is_parquet(path) {
             let file = File::open(path).with_context(|| format!("{name} could not be opened"))?;
-            let (read_bytes, total_bytes) = (Arc::default(), Some(file.metadata()?.len()));
+            let read_bytes = Arc::default();
+            let total_bytes = Some(file.metadata()?.len());
             let reader = ParquetReader::open(file).with_context(|| name.to_string())?;
             let (headers, types) = reader.columns().iter().cloned().unzip();
             let rows = Rows::Parquet(Box::new(reader));
             return Ok(DataFile { headers, types: Some(types), rows, current, read_bytes, total_bytes });
         }
         let source = Source::open(path)?;
-        let (read_bytes, total_bytes) = (source.read_bytes.clone(), source.total_bytes);
+        let read_bytes = source.read_bytes.clone();
+        let total_bytes = source.total_bytes;
         let (first_line, rest) = read_first_line(source.skip_lines(0)?).with_context(|| name.to_string())?;
         let separators = SEPARATORS.iter().rev().map(|(separator, _)| *separator);
         let separator = separators.max_by_key(|it| csv_reader::first_record(&first_line, *it).len());
@@ -112,7 +115,8 @@ impl DataFile {
 
     /// Returns the reason if the current row cannot be split into the header's columns.
     pub fn malformed(&self) -> Option<String> {
-        let (fields, expected) = (self.current.fields.len(), self.headers.len());
+        let fields = self.current.fields.len();
+        let expected = self.headers.len();
         match &self.current.malformed {
             Some((field, reason)) => Some(format!("field {}: {reason}", field + 1)),
             None => (fields != expected).then(|| format!("{fields} fields, {expected} expected")),

@@ -121,7 +121,9 @@ mod tests {
         );
         rejects.add(1, "worse", &StringRecord::new());
         assert_eq!(rejects.reasons(), ["line 1: worse", "line 3 and 1 more: bad, very"]);
-        (0..20).for_each(|line| rejects.add(line + 10, &line.to_string(), &StringRecord::new()));
+        for line in 0..20 {
+            rejects.add(line + 10, &line.to_string(), &StringRecord::new());
+        }
         assert_eq!(rejects.reasons().last().unwrap(), "12 for other reasons");
     }
 

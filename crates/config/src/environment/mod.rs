@@ -50,7 +50,8 @@ impl Environment {
     pub(crate) fn new(variables: impl IntoIterator<Item = (OsString, OsString)>) -> Environment {
         let mut environment = Environment::default();
         for (name, value) in variables {
-            let (name, text) = (name.to_string_lossy().into_owned(), value.to_string_lossy());
+            let name = name.to_string_lossy().into_owned();
+            let text = value.to_string_lossy();
             let Some(words) = name.strip_prefix(VARIABLE_PREFIX) else { continue };
             if OTHER_VARIABLES.split(' ').any(|other| other == words) || is_service_link(&name, &text) {
                 continue;
@@ -104,7 +105,7 @@ fn entry_key(path: &[Step], words: &str) -> String {
         Some(Step::Field("headers")) => "-",
         _ => "_",
     };
-    Vec::from_iter(words.to_lowercase().split("__").map(|part| part.replace('_', separator))).join("_")
+    words.to_lowercase().split("__").map(|part| part.replace('_', separator)).collect::<Vec<_>>().join("_")
 }
 
 fn label(step: &Step) -> String {
@@ -116,7 +117,7 @@ fn label(step: &Step) -> String {
 }
 
 pub(crate) fn dotted(path: &[Step]) -> String {
-    Vec::from_iter(path.iter().map(label)).join(".")
+    path.iter().map(label).collect::<Vec<_>>().join(".")
 }
 
 /// Returns a key as it is spelled in a variable's name.
@@ -133,7 +134,7 @@ fn unknown_variable(words: &str) -> String {
         words
     }
     let index = words.split('_').find_map(|word| word.parse().ok()).unwrap_or(0);
-    let names = Vec::from_iter(shape::keys(&[], index).iter().map(|path| spelling(&dotted(path))));
+    let names: Vec<_> = shape::keys(&[], index).iter().map(|path| spelling(&dotted(path))).collect();
     let known = || names.iter().map(String::as_str).chain(OTHER_VARIABLES.split(' '));
     let suggestion = known()
         .find(|name| sorted(name) == sorted(words))
@@ -155,7 +156,8 @@ impl Variable {
         span: &Range<usize>,
     ) -> Result<Override, String> {
         let text = self.value.to_str().ok_or("the value is not valid UTF-8")?;
-        let (mut slot, mut path) = (root, Vec::new());
+        let mut slot = root;
+        let mut path = Vec::new();
         for step in &self.path {
             let step = existing_entry(slot.get_ref(), step).unwrap_or_else(|| step.clone());
             let parent = dotted(&path);
@@ -200,7 +202,8 @@ fn existing_entry(map: &DeValue<'_>, step: &Step) -> Option<Step> {
 /// Converts a variable's text to the type of the key at `path`. An invalid scalar stays a string, which
 /// deserialization then rejects.
 fn parse_value<'a>(path: &[Step], text: &'a str) -> Result<DeValue<'a>, &'static str> {
-    let (string, trimmed) = (DeValue::String(text.into()), text.trim());
+    let string = DeValue::String(text.into());
+    let trimmed = text.trim();
     let literal = || DeValue::parse(trimmed).ok().map(Spanned::into_inner);
     match Shape::at(path) {
         Shape::Text => Ok(string),

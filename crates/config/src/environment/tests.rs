@@ -12,7 +12,7 @@ fn environment(assignments: &[&str]) -> Environment {
 
 fn load(text: &str, assignments: &[&str]) -> Result<Config, String> {
     Config::from_sources(Some(Path::new("a.toml")), text, &environment(assignments))
-        .map_err(|e| e.to_string())
+        .map_err(|error| error.to_string())
 }
 
 #[test]
@@ -24,7 +24,8 @@ fn every_key_can_be_overridden() {
         let config = parse("", file, &environment(assignments)).ok()?;
         Some(format!("{:?}", Config { overrides: Vec::new(), warnings: Vec::new(), ..config }))
     };
-    let (keys, defaults) = (shape::keys(&[], 0), settings(&[]).unwrap());
+    let keys = shape::keys(&[], 0);
+    let defaults = settings(&[]).unwrap();
     assert!(keys.len() > 100);
     for path in keys {
         let name = spelling(&dotted(&path));
@@ -59,8 +60,8 @@ fn values_take_the_type_of_their_key() {
 
 #[test]
 fn elements_are_applied_in_numeric_order() {
-    let assignments = Vec::from_iter((0..12).rev().map(|index| format!("LISTEN_NAMES_{index}=n{index}")));
-    let config = load("", &Vec::from_iter(assignments.iter().map(String::as_str))).unwrap();
+    let assignments: Vec<_> = (0..12).rev().map(|index| format!("LISTEN_NAMES_{index}=n{index}")).collect();
+    let config = load("", &assignments.iter().map(String::as_str).collect::<Vec<_>>()).unwrap();
     assert_eq!(config.listen.names[9..], ["n9", "n10", "n11"]);
 }
 

@@ -55,8 +55,10 @@ impl Visit {
 impl Engine {
     /// Queues the calls that belong to the connection's current phase. Returns whether that was all of them.
     pub(super) fn queue_phase(&mut self, connection: &mut Connection, submission: &mut Submission) -> bool {
-        let (epoch, needs_executor) = (submission.leader_epoch, submission.needs_executor);
-        let (batch, footprints) = (&submission.batch, &mut submission.footprints);
+        let epoch = submission.leader_epoch;
+        let needs_executor = submission.needs_executor;
+        let batch = &submission.batch;
+        let footprints = &mut submission.footprints;
         let long = self.long_partitions();
         // The partitions whose `Slot::tail` is valid.
         let mut cached = PartitionSet::EMPTY;
@@ -91,7 +93,10 @@ impl Engine {
             let id = tail.unwrap_or_else(|| self.entry_for(partitions, footprint, epoch));
             let is_full = self.add_call(connection, id, batch, index, needs_executor);
             match slot.filter(|_| !is_full) {
-                Some(slot) => (self.slots[slot].tail, cached) = (Some(id), cached.union(partitions)),
+                Some(slot) => {
+                    self.slots[slot].tail = Some(id);
+                    cached = cached.union(partitions);
+                }
                 None => cached = cached.difference(partitions),
             }
         }
@@ -123,7 +128,9 @@ impl Engine {
         if let Some((footprint, home)) = footprint {
             let id = self.queue.push_keyed(footprint, home);
             let work = &mut self.queue.entry(id).work;
-            (work.is_keyed, work.needs_executor, work.leader_epoch) = (true, true, epoch);
+            work.is_keyed = true;
+            work.needs_executor = true;
+            work.leader_epoch = epoch;
             return id;
         }
         let has_space = |work: &Work| {
@@ -145,27 +152,34 @@ impl Engine {
         index: usize,
         needs_executor: bool,
     ) -> bool {
-        let (work, call) = (&mut self.queue.entry(id).work, &batch.calls[index]);
+        let work = &mut self.queue.entry(id).work;
+        let call = &batch.calls[index];
         if !work.batches.last().is_some_and(|last| Arc::ptr_eq(last, batch)) {
             work.batches.push(batch.clone());
             connection.references += 1;
             work.needs_executor |= needs_executor;
         }
         work.calls.push((work.batches.len() as u32 - 1, index as u32));
-        let (weight, bytes) = (1 + call.parameters.len() / limits::BYTES_PER_WEIGHT, queued_bytes(call));
-        (work.weight, work.bytes) = (work.weight + weight, work.bytes + bytes);
-        (self.waiting_weight, self.queued_bytes) = (self.waiting_weight + weight, self.queued_bytes + bytes);
+        let weight = 1 + call.parameters.len() / limits::BYTES_PER_WEIGHT;
+        let bytes = queued_bytes(call);
+        work.weight = work.weight + weight;
+        work.bytes = work.bytes + bytes;
+        self.waiting_weight = self.waiting_weight + weight;
+        self.queued_bytes = self.queued_bytes + bytes;
         work.weight >= limits::JOB_CALLS_MAX
     }
 
     /// Queues a visit.
     pub fn visit(&mut self, Visit { partitions, visitor, is_ordered, needs_executor, weight }: Visit) {
-        let id = match is_ordered {
-            true => self.queue.push_exclusive(partitions),
-            false => self.queue.push_unordered(partitions),
+        let id = if is_ordered {
+            self.queue.push_exclusive(partitions)
+        } else {
+            self.queue.push_unordered(partitions)
         };
         let work = &mut self.queue.entry(id).work;
-        (work.visitor, work.needs_executor, work.weight) = (Some(visitor), needs_executor, weight);
+        work.visitor = Some(visitor);
+        work.needs_executor = needs_executor;
+        work.weight = weight;
         self.waiting_weight += weight;
     }
 
@@ -215,7 +229,8 @@ impl Engine {
         }
         let can_run = |entry: &Entry<Work>| is_executor || !entry.work.needs_executor;
         let can_share = |it: &Entry<Work>| !it.is_long && !it.work.is_keyed && it.work.visitor.is_none();
-        let (mut next, mut weight) = (self.queue.find(can_run), 0);
+        let mut next = self.queue.find(can_run);
+        let mut weight = 0;
         while let Some(id) = next.take() {
             self.queue.start(id, &mut self.started);
             let entry = self.queue.entry(id);
@@ -238,7 +253,8 @@ impl Engine {
             partition.receive(&mut slot.events, self.pipeline.committed, self.leader_epoch);
             job.partitions[index] = Some(partition);
         }
-        (job.leader_epoch, job.round_bytes) = (self.leader_epoch, self.pipeline.open_bytes);
+        job.leader_epoch = self.leader_epoch;
+        job.round_bytes = self.pipeline.open_bytes;
         !job.assignments.is_empty()
     }
 
@@ -246,7 +262,8 @@ impl Engine {
     /// Call [`Engine::flush`] afterward.
     pub fn finish(&mut self, job: &mut Job) {
         // If the job's epoch has ended, a rollback is already queued for its partitions.
-        let (held, is_current) = (take(&mut job.held), job.leader_epoch == self.leader_epoch);
+        let held = take(&mut job.held);
+        let is_current = job.leader_epoch == self.leader_epoch;
         self.tiered = self.tiered.difference(held);
         for id in held.iter() {
             let mut partition = job.partitions[usize::from(id)].take().expect("the job holds the partition");
@@ -258,7 +275,8 @@ impl Engine {
                 self.tiered.insert(id);
             }
             let slot = &mut self.slots[usize::from(id)];
-            (slot.partition, slot.delayed_bytes) = (Some(partition), 0);
+            slot.partition = Some(partition);
+            slot.delayed_bytes = 0;
         }
         if is_current {
             self.unready = self.unready.difference(held);
@@ -286,7 +304,9 @@ impl Engine {
 
     fn remove(&mut self, id: EntryId, Work { mut batches, mut calls, bytes, .. }: Work) {
         self.queued_bytes -= bytes;
-        batches.drain(..).for_each(|batch| self.release_batch(&batch));
+        for batch in batches.drain(..) {
+            self.release_batch(&batch);
+        }
         if calls.capacity() <= RETAINED_CALLS_MAX {
             calls.clear();
             self.queue.entry(id).work = Work { batches, calls, ..Work::default() };
@@ -296,8 +316,10 @@ impl Engine {
 
     fn requeue(&mut self, id: EntryId, work: Work, restart: Option<Restart>) {
         self.waiting_weight += work.weight;
-        let (all, entry) = (self.all_partitions(), self.queue.entry(id));
-        (entry.work, entry.is_long) = (work, matches!(restart, Some(Restart::Long)));
+        let all = self.all_partitions();
+        let entry = self.queue.entry(id);
+        entry.work = work;
+        entry.is_long = matches!(restart, Some(Restart::Long));
         let work = &mut entry.work;
         match restart {
             Some(Restart::After(reads)) => {

@@ -91,7 +91,8 @@ impl Engine {
     /// See [`Partition::expire`].
     pub fn expire(&mut self, now_us: i64, by_age: bool, retention: &Retention) {
         for id in self.all_partitions().iter() {
-            let (registry, retention) = (self.registry.clone(), retention.clone());
+            let registry = self.registry.clone();
+            let retention = retention.clone();
             let expire = Visit::once(id, move |it| it.expire(&registry.get(), now_us, by_age, &retention));
             self.visit(Visit { is_ordered: false, ..expire });
         }

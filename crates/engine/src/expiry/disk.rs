@@ -83,7 +83,8 @@ impl DiskExpiry {
 impl Pass {
     fn step(&mut self, search: &Search<'_>, rows_max: usize) -> Vec<RowBuf> {
         let Search { store, table, retention, cutoff, .. } = *search;
-        let (start, step) = (self.cursor.clone(), self.catch_up_rows.max(STEP_ROWS));
+        let start = self.cursor.clone();
+        let step = self.catch_up_rows.max(STEP_ROWS);
         let before = cutoff.saturating_sub(self.lag_us);
         let (mut rows, has_more) = store.sweep_disk(table, &mut self.cursor, before, step.min(rows_max));
         let has_live_rows = !rows.is_empty();
@@ -97,12 +98,14 @@ impl Pass {
             }
             expiry_us < cutoff
         });
-        self.catch_up_rows = match has_more && !(self.is_slow && has_live_rows && rows.is_empty()) {
-            true => (step + step / 8).min(8 * STEP_ROWS),
-            false => 0,
+        self.catch_up_rows = if has_more && !(self.is_slow && has_live_rows && rows.is_empty()) {
+            (step + step / 8).min(8 * STEP_ROWS)
+        } else {
+            0
         };
         if let Some(due) = self.skipped.take_if(|it| !has_more && it.expiry_us.max(it.revisit_us) < cutoff) {
-            (self.cursor, self.catch_up_rows) = (due.cursor, STEP_ROWS);
+            self.cursor = due.cursor;
+            self.catch_up_rows = STEP_ROWS;
         }
         rows
     }

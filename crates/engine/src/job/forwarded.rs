@@ -18,14 +18,16 @@ impl Job {
         if !forwarded.channel.is_open_in(self.leader_epoch) {
             return Ok(reject(batch, call, NOT_LEADER));
         }
-        let (reply_start, failures_before) = (self.replies.bytes.len(), self.replies.failure_count());
+        let reply_start = self.replies.bytes.len();
+        let failures_before = self.replies.failure_count();
         let bytes_before = self.round_bytes;
         let outcome = self.run_sampled(request)?;
         let has_written = self.round_bytes != bytes_before;
         if !has_written && (registered.procedure.read_only || forwarded.write_failure.is_none()) {
             return Ok(outcome);
         }
-        let (mut reply, mut failure_frame) = (&self.replies.bytes[reply_start..], Vec::new());
+        let mut reply = &self.replies.bytes[reply_start..];
+        let mut failure_frame = Vec::new();
         if let Some((failed, write)) = self.replies.failure(failures_before).zip(forwarded.write_failure)
             && !matches!(
                 failed.1.kind,
@@ -36,7 +38,8 @@ impl Job {
             reply = &failure_frame;
         }
         if !reply.is_empty() {
-            let ((id, step), start) = ((forwarded.identify)(call.handle), self.receipts.len());
+            let (id, step) = (forwarded.identify)(call.handle);
+            let start = self.receipts.len();
             Receipt { request: id, step, reply }.write(&mut self.receipts);
             self.round_bytes += self.receipts.len() - start;
             if !has_written {

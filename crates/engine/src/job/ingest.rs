@@ -29,10 +29,11 @@ impl Job {
     pub(super) fn run_ingest_batch(&mut self, request: &Request<'_>) -> Result<(), Rollback> {
         let Request { registered, batch, call, scope, now_us } = *request;
         let (header, records) = IngestReader::new(request.parameters());
-        let (home, is_multi) = ([request.home()], call.target == Target::All);
+        let home = [request.home()];
+        let is_multi = call.target == Target::All;
         let owners = if is_multi { &scope.ids[..] } else { &home[..] };
         let share_of = |partition| if is_multi { usize::from(partition) } else { 0 };
-        let mut shares = Vec::from_iter(owners.iter().map(|id| self.partition(*id).admit(&header, now_us)));
+        let mut shares: Vec<_> = owners.iter().map(|id| self.partition(*id).admit(&header, now_us)).collect();
         let find = |wanted| shares.iter().copied().find(|(admission, _)| *admission == wanted);
         if let Some(rejection) = find(Admission::Fenced).or(find(Admission::OutOfOrder)) {
             write_reply(&mut self.replies.bytes, call, rejection);
@@ -76,7 +77,8 @@ impl Job {
                 return Ok(Some(DeadLetter { record, reason: reason.to_string() }));
             }
         };
-        let (registered, mut attempt) = (request.registered, None);
+        let registered = request.registered;
+        let mut attempt = None;
         // Try the record's footprint first, so that its cost does not depend on the partition count.
         if request.call.target == Target::All
             && let Some(footprint) = submission::footprint(&registered.procedure, &self.ring, parameters)
@@ -103,7 +105,8 @@ impl Job {
 
     /// Runs a record's procedure, and rolls it back on error.
     fn try_record(&mut self, request: &Request<'_>, parameters: &[u8]) -> Result<Decision, Rollback> {
-        let (first, replies_end) = (self.savepoints.len(), self.replies.bytes.len());
+        let first = self.savepoints.len();
+        let replies_end = self.replies.bytes.len();
         self.push_savepoints(request.scope);
         let outcome = self.execute(request, parameters);
         if outcome.is_err() {

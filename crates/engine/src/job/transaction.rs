@@ -51,7 +51,8 @@ impl Job {
         {
             return Ok(outcome);
         }
-        let (start, bytes_before) = (self.replies.bytes.len(), self.effect_bytes(scope));
+        let start = self.replies.bytes.len();
+        let bytes_before = self.effect_bytes(scope);
         let lists = self.publish_lists(scope);
         self.savepoints.clear();
         self.push_savepoints(scope);
@@ -71,7 +72,8 @@ impl Job {
         let changed_lists =
             self.publish_lists(scope).as_ref().map(Arc::as_ptr) != lists.as_ref().map(Arc::as_ptr);
         for (index, &id) in scope.ids.iter().enumerate() {
-            let (savepoint, partition) = (self.savepoints[index], self.partition(id));
+            let savepoint = self.savepoints[index];
+            let partition = self.partition(id);
             if changed_lists || partition.store().mark() != savepoint {
                 partition.record_transaction();
             }
@@ -142,9 +144,11 @@ impl Job {
         request: &Request<'_>,
         session: Option<(PartitionId, &[u8])>,
     ) -> Result<Decision, Rollback> {
-        let (start, parameters) = (response::begin_success(&mut self.replies.bytes), request.parameters());
+        let start = response::begin_success(&mut self.replies.bytes);
+        let parameters = request.parameters();
         let (tables, text, decision) = self.execute(request, parameters)?;
-        let (bytes, handle) = (&mut self.replies.bytes, request.call.handle);
+        let bytes = &mut self.replies.bytes;
+        let handle = request.call.handle;
         match text {
             None => response::end_success(bytes, start, handle, tables),
             Some(text) => response::end_success_with_text(bytes, start, handle, tables, &text),
@@ -160,7 +164,8 @@ impl Job {
         }
         if let Some((home, key)) = session.filter(|_| !PlantedBug::DuplicateExecution.is_planted()) {
             let home = self.partitions[usize::from(home)].as_mut().expect("the partition is in scope");
-            let (procedure, rows_max) = (request.registered.procedure.name.as_str(), home.sessions_max);
+            let procedure = request.registered.procedure.name.as_str();
+            let rows_max = home.sessions_max;
             let call = CommittedCall { procedure, key, parameters, timestamp_us: home.last_timestamp_us() };
             idempotency::store_reply(home.store_mut(), call, reply, rows_max).map_err(|error| {
                 Abort::Row(format!("cannot store the reply for the idempotency key: {error}"))
@@ -187,13 +192,15 @@ impl Job {
         parameters: &[u8],
     ) -> Result<(u16, Option<String>, Decision), Rollback> {
         let Request { registered, batch, scope, .. } = *request;
-        let (time_us, is_all) = (self.next_timestamp_us(scope, request.now_us), self.is_all(scope));
+        let time_us = self.next_timestamp_us(scope, request.now_us);
+        let is_all = self.is_all(scope);
         let guard = |store: &mut Store, scope| {
             store.guard(scope);
             store.guard_tokens(registered.token_columns.as_ref());
             store.allow_only_deletes(batch.allows_only_deletes(registered));
         };
-        let (mut results, running) = (Results::new(&mut self.replies.bytes), &*self.running);
+        let mut results = Results::new(&mut self.replies.bytes);
+        let running = &*self.running;
         // A panic in one procedure must not take down the partition.
         let (outcome, decision) = match (&registered.procedure.code, request.call.target) {
             (Code::Single(code), Target::Partition(id)) => {
@@ -217,7 +224,9 @@ impl Job {
             (Code::Multi(code), Target::All) => {
                 let mut stores = stores(&mut self.partitions, scope);
                 let write_scope = if is_all { WriteScope::All } else { WriteScope::One };
-                stores.iter_mut().for_each(|store| guard(store, write_scope));
+                for store in stores.iter_mut() {
+                    guard(store, write_scope);
+                }
                 let mut tx = MultiTx::new(stores, &self.ring, &registered.tables, time_us, time_us as u64)
                     .holding(scope.set)
                     .interrupted_by(&running.interrupt, running.begin(None, registered.id));
@@ -226,7 +235,9 @@ impl Job {
             _ => unreachable!("the router derives a call's target from its procedure"),
         };
         running.finish();
-        let (tables, mut violation, mut has_copy_changes) = (results.tables(), None, false);
+        let tables = results.tables();
+        let mut violation = None;
+        let mut has_copy_changes = false;
         let text = results.app_status_text;
         for &id in &scope.ids {
             let store = self.partition(id).store_mut();
@@ -287,7 +298,9 @@ impl Job {
         } else if self.running.is_isolated() {
             Abort::Interrupted(self.running.reason()).into()
         } else {
-            self.short_procedures.iter().for_each(|short| short.record(request.call.procedure, false));
+            for short in self.short_procedures.iter() {
+                short.record(request.call.procedure, false);
+            }
             Rollback::Restart(Restart::Long)
         }
     }
@@ -336,7 +349,8 @@ impl Job {
 
 /// Returns the stores of the partitions in scope, in ascending order.
 fn stores<'a>(partitions: &'a mut [Option<Box<Partition>>], scope: &Scope) -> Vec<&'a mut Store> {
-    let (mut slots, mut next) = (partitions.iter_mut(), 0);
+    let mut slots = partitions.iter_mut();
+    let mut next = 0;
     let store = |&id: &PartitionId| {
         let slot = slots.nth(usize::from(id - std::mem::replace(&mut next, id + 1)));
         slot.and_then(Option::as_mut).expect("the job holds the partition").store_mut()

@@ -41,7 +41,8 @@ impl Partition {
         self.drained = self.store.mark();
         block.needs_digest |= take(&mut self.needs_digest);
         block.transactions += take(&mut self.transactions);
-        (block.timestamp_us, block.end) = (self.last_timestamp_us, Some(self.drained));
+        block.timestamp_us = self.last_timestamp_us;
+        block.end = Some(self.drained);
         self.begin_block();
         self.take_watermark_advance()
     }
@@ -54,7 +55,8 @@ impl Partition {
         leader_epoch: Option<LeaderEpoch>,
     ) {
         self.events.0.append(events);
-        (self.events.1, self.is_serving) = (committed, leader_epoch.is_some());
+        self.events.1 = committed;
+        self.is_serving = leader_epoch.is_some();
     }
 
     pub(crate) fn catch_up(&mut self) -> Result<(), FatalError> {
@@ -77,7 +79,8 @@ impl Partition {
                 PartitionEvent::Snapshot(state) => self.install(*state),
             }
         }
-        (self.events.0, self.applied) = (events, later(self.applied, committed));
+        self.events.0 = events;
+        self.applied = later(self.applied, committed);
         Ok(())
     }
 
@@ -87,9 +90,13 @@ impl Partition {
             self.store.rollback_to(self.committed);
             self.begin_block();
             self.unpublished_logs.clear();
-            self.watermarks.iter_mut().for_each(|watermarks| watermarks.roll_back());
+            for watermarks in self.watermarks.iter_mut() {
+                watermarks.roll_back();
+            }
         }
-        (self.drained, self.transactions, self.needs_digest) = (self.committed, 0, false);
+        self.drained = self.committed;
+        self.transactions = 0;
+        self.needs_digest = false;
         self.captures.clear();
         self.store.unshare();
         self.expiry.rewind();
@@ -108,7 +115,8 @@ impl Partition {
         assert!(!self.has_uncommitted_writes(), "cannot apply a block over uncommitted writes");
         self.applied = position;
         let Some(block) = block else { return Ok(()) };
-        let (partition, index) = (self.id, position.index);
+        let partition = self.id;
+        let index = position.index;
         let Block { catalog, timestamp_us, effects, .. } =
             block::decode(block).map_err(|error| FatalError::Block { partition, index, error })?;
         let expected = self.store.fingerprint();
@@ -119,13 +127,16 @@ impl Partition {
             .map_err(|error| FatalError::Disk { partition, index, error })?
             .map_err(|error| FatalError::Effects { partition, index, error })?;
         self.last_timestamp_us = self.last_timestamp_us.max(timestamp_us);
-        (self.committed, self.drained) = (self.store.mark(), self.store.mark());
+        self.committed = self.store.mark();
+        self.drained = self.store.mark();
         // Drop the tables that a schema change replaced, because only the leader collects them later.
         drop(self.store.take_replaced());
         self.begin_block();
         let advance = self.take_watermark_advance();
         if !PlantedBug::UnpublishedHighWatermark.is_planted() {
-            self.watermarks.iter().for_each(|watermarks| watermarks.publish(&advance));
+            for watermarks in self.watermarks.iter() {
+                watermarks.publish(&advance);
+            }
         }
         Ok(())
     }
@@ -139,8 +150,9 @@ impl Partition {
         if state.position.index <= self.applied.index {
             return;
         }
-        let (watermarks, digest_publisher, sessions_max) =
-            (self.watermarks.take(), self.digest_publisher.take(), self.sessions_max);
+        let watermarks = self.watermarks.take();
+        let digest_publisher = self.digest_publisher.take();
+        let sessions_max = self.sessions_max;
         *self = Partition {
             watermarks,
             digest_publisher,

@@ -42,7 +42,9 @@ impl<'a> DeadLetter<'a> {
         // The record contains an untokenized value that must not be stored. It could be in any field, so drop
         // them all.
         if matches!(abort, Abort::Write(WriteError::NoToken { .. })) {
-            (record.key, record.value, record.headers) = (None, None, &[]);
+            record.key = None;
+            record.value = None;
+            record.headers = &[];
         }
         let failure = Failure::from_abort(abort, catalog);
         // For a policy, name the event field. Its producers are not aware of procedure parameters or VoltDB
@@ -91,7 +93,8 @@ impl Partition {
         letters: &[DeadLetter<'_>],
         now_us: i64,
     ) -> Result<i64, Abort> {
-        let (timestamp_us, log) = (self.next_timestamp_us(now_us), (header.topic, header.part));
+        let timestamp_us = self.next_timestamp_us(now_us);
+        let log = (header.topic, header.part);
         let mut tx = Tx::new(&mut self.store, &FIRST_TABLES, timestamp_us, 0);
         let mut base_offset = NO_OFFSET;
         if header.home == self.id {
@@ -120,7 +123,8 @@ fn write_dead_letters(
     let mut writer = BatchWriter::new();
     let mut max_time_ms = i64::MIN;
     for (number, DeadLetter { record, reason }) in letters.iter().enumerate() {
-        let (part, delta) = (header.part.to_string(), record.offset_delta.to_string());
+        let part = header.part.to_string();
+        let delta = record.offset_delta.to_string();
         let reason = &reason[..reason.floor_char_boundary(REASON_BYTES_MAX)];
         let mut headers: Vec<(&str, Option<&[u8]>)> = IngestReader::headers(record.headers).collect();
         headers.push(("tollgate.error", Some(reason.as_bytes())));

@@ -54,9 +54,11 @@ impl StreamExport {
 
     /// Runs the export until it is stopped. Unexported rows remain in the stream for the next leader.
     pub(crate) fn run(mut self, stop: &Arc<StopSignal>) {
-        let (mut store, mut backoff) = (None, Backoff::default());
+        let mut store = None;
+        let mut backoff = Backoff::default();
         while !stop.is_stopped() {
-            let (mut has_written, mut has_failed) = (false, false);
+            let mut has_written = false;
+            let mut has_failed = false;
             for partition in self.partitions.iter_mut().take_while(|_| !stop.is_stopped()) {
                 match partition.advance(&self.export, &self.caller, &mut store, stop) {
                     Ok(is_written) => has_written |= is_written,
@@ -64,7 +66,8 @@ impl StreamExport {
                     Err(error) => {
                         partition.stats.record_error(&super::describe(&error));
                         partition.progress = Some(StreamProgress::new());
-                        (store, has_failed) = (None, true);
+                        store = None;
+                        has_failed = true;
                     }
                 }
             }
@@ -95,7 +98,8 @@ impl PartitionFiles {
         let is_written = loop {
             match progress.step().clone() {
                 Step::Claim(wanted) => {
-                    let (export, stream) = (export.name.clone(), stream_name.clone());
+                    let export = export.name.clone();
+                    let stream = stream_name.clone();
                     let active =
                         caller.call(*partition, &ExportClaim { export, stream, requested: wanted })?;
                     self.record_position(active.from as u64);
@@ -131,7 +135,8 @@ impl PartitionFiles {
                     progress.on_success();
                 }
                 Step::Confirm(FileClaim { to, .. }) => {
-                    let (export, stream) = (export.name.clone(), stream_name.clone());
+                    let export = export.name.clone();
+                    let stream = stream_name.clone();
                     caller.call(*partition, &ExportCommit { export, stream, next_offset: to })?;
                     self.stats.acknowledged.store(to as u64, Relaxed);
                     progress.on_success();
@@ -183,7 +188,9 @@ impl PartitionFiles {
         ]);
         let path = self.files.path(claim);
         let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, store.create(&path)?)?;
-        let (mut next, to, mut rows) = (claim.from as u64, claim.to as u64, 0);
+        let mut next = claim.from as u64;
+        let to = claim.to as u64;
+        let mut rows = 0;
         while next < to {
             let slice = self.read(export, caller, next)?;
             let (first, end) = slice.bounds();
@@ -196,7 +203,8 @@ impl PartitionFiles {
                 let partition = Value::Integer(self.stats.partition.into());
                 let metadata = [partition, Value::BigInt(offset as i64), Value::Timestamp(time_us)];
                 writer.push_stored(&columns, row, &metadata)?;
-                (next, rows) = (offset + 1, rows + 1);
+                next = offset + 1;
+                rows = rows + 1;
             }
         }
         let is_new = match rows {

@@ -41,7 +41,9 @@ impl TableExport {
     /// Runs the export until it is stopped.
     pub(crate) fn run(self, stop: &Arc<StopSignal>) {
         lower_priority();
-        let (period_us, mut backoff, mut last_us) = (self.export.tables_every_us(), Backoff::default(), None);
+        let period_us = self.export.tables_every_us();
+        let mut backoff = Backoff::default();
+        let mut last_us = None;
         while !stop.is_stopped() {
             let now_us = clock::wall_us();
             let Some(start_us) = next_table_export(last_us, now_us, period_us) else {
@@ -56,7 +58,9 @@ impl TableExport {
                 }
                 Err(_) if stop.is_stopped() => {}
                 Err(error) => {
-                    self.tables.iter().for_each(|stats| stats.record_error(&super::describe(&error)));
+                    for stats in self.tables.iter() {
+                        stats.record_error(&super::describe(&error));
+                    }
                     stop.wait_until(clock::now() + Duration::from_millis(backoff.failed()));
                 }
             }
@@ -88,7 +92,8 @@ impl TableExport {
             };
             let path = layout::table_file(&stats.stream_name, start_us);
             let Some(rows) = write(&stats.stream_name, snapshot, store.create(&path)?, stop)? else { break };
-            let (export, stream) = (name.clone(), stats.stream_name.clone());
+            let export = name.clone();
+            let stream = stats.stream_name.clone();
             self.caller.call(0, &ExportCommit { export, stream, next_offset: start_us })?;
             stats.record_file(&path.to_string(), rows);
         }
@@ -110,7 +115,8 @@ fn write(
     let fields = columns.fields().chain([Field::new(TIME_COLUMN, FieldType::Timestamp)]);
     let mut writer = ColumnarWriter::new(ColumnarFormat::Parquet, fields, file)?;
     let views = if catalog.is_replicated(id) { &snapshot.views[..1] } else { &snapshot.views };
-    let (time, mut rows) = ([Value::Timestamp(snapshot.time_us)], 0_u64);
+    let time = [Value::Timestamp(snapshot.time_us)];
+    let mut rows = 0_u64;
     for row in views.iter().flat_map(|view| view.rows.stream_rows(id)) {
         if rows.is_multiple_of(4096) && stop.is_stopped() {
             return Ok(None);

@@ -73,7 +73,8 @@ impl World {
 #[test]
 fn rows_are_exported_once_despite_two_crashes() {
     for (first, second) in (0..50).flat_map(|first| (first..50).map(move |second| (first, second))) {
-        let (mut world, mut progress) = (World::new(), StreamProgress::new());
+        let mut world = World::new();
+        let mut progress = StreamProgress::new();
         for step in 0..200 {
             world.take_step(&mut progress);
             if step == first || step == second {
@@ -87,7 +88,8 @@ fn rows_are_exported_once_despite_two_crashes() {
 #[test]
 fn rows_are_exported_once_despite_deposed_leaders() {
     for seed in 0..500 {
-        let (mut rng, mut world) = (SmallRng::seed_from_u64(seed), World::new());
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut world = World::new();
         let mut exports = vec![StreamProgress::new(); 3];
         for step in 0.. {
             assert!(step < 10_000, "seed {seed} does not terminate");
@@ -101,7 +103,11 @@ fn rows_are_exported_once_despite_deposed_leaders() {
             }
         }
         // Deposed leaders complete their pending steps late.
-        exports.iter_mut().for_each(|progress| (0..4).for_each(|_| world.take_step(progress)));
+        for progress in exports.iter_mut() {
+            for _ in 0..4 {
+                world.take_step(progress);
+            }
+        }
         world.check();
     }
 }
@@ -144,7 +150,8 @@ fn directory_store_never_overwrites_and_clears_staging() {
         Config::parse(&format!("[[export]]\nname = \"e\"\nto = {:?}\nstreams = [\"s\"]", root.path()));
     let open =
         || FileStore::open(&config.as_ref().unwrap().export[0], "streams", &Default::default()).unwrap();
-    let (store, file) = (open(), FilePath { directory: "s/day".to_string(), name: "a".to_string() });
+    let store = open();
+    let file = FilePath { directory: "s/day".to_string(), name: "a".to_string() };
     assert!(store.names("s/day").unwrap().is_empty());
     let write = |content: &[u8]| {
         let mut new = store.create(&file).unwrap();

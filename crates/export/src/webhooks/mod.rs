@@ -72,8 +72,8 @@ struct SenderThread {
 
 impl SenderThread {
     fn start() -> io::Result<Arc<SenderThread>> {
-        let (runtime, (_stop, stopped)) =
-            (Builder::new_current_thread().enable_all().build()?, oneshot::channel());
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        let (_stop, stopped) = oneshot::channel();
         let thread = SenderThread { runtime: runtime.handle().clone(), _stop };
         std::thread::Builder::new().name("webhooks".into()).spawn(move || {
             threads::leave_inherited_cpu();
@@ -126,11 +126,11 @@ impl WebhookService {
 
     /// Starts and stops senders, so that each webhook has one.
     fn reconcile(self: &Arc<Self>, all: Vec<WebhookStatus>) -> io::Result<()> {
-        let names = Vec::from_iter(all.iter().map(|status| status.webhook.name.clone()));
+        let names: Vec<_> = all.iter().map(|status| status.webhook.name.clone()).collect();
         *self.statuses.lock() = all;
         let mut senders = self.senders.lock();
         senders.retain(|name, sender| names.contains(name) && !sender.task.is_finished());
-        for name in Vec::from_iter(names.into_iter().filter(|name| !senders.contains_key(name))) {
+        for name in names.into_iter().filter(|name| !senders.contains_key(name)).collect::<Vec<_>>() {
             let thread =
                 senders.values().next().map_or_else(SenderThread::start, |it| Ok(it.thread.clone()))?;
             let control = Arc::<Control>::default();
@@ -160,7 +160,8 @@ impl WebhookService {
 
     /// Creates or changes a webhook. Its sender starts even if the caller is canceled.
     pub async fn save(self: &Arc<Self>, call: WebhookSave) -> Result<Option<WebhookStatus>, CallError> {
-        let (service, name) = (self.clone(), call.name.clone());
+        let service = self.clone();
+        let name = call.name.clone();
         let task = tokio::spawn(forwarded::scope(forwarded::current(), async move {
             let saved = service.call(call).await;
             service.control(&name).changed.notify_one();
@@ -183,7 +184,8 @@ impl WebhookService {
 
     /// Makes all retrying and failed messages of a webhook due now.
     pub async fn retry(&self, name: &str) -> Result<(), CallError> {
-        let (control, at_us) = (self.control(name), clock::wall_us());
+        let control = self.control(name);
+        let at_us = clock::wall_us();
         let _paused = control.rescheduling.lock().await;
         control.changed.notify_one();
         while self.call(WebhookRetry { name: name.into(), at_us }).await? > 0 {}

@@ -44,7 +44,8 @@ impl Pace {
     fn observe(&mut self, spread: Duration) {
         self.hold = self.hold.saturating_sub(1);
         if spread > SPREAD_MAX {
-            (self.growth, self.hold) = (self.growth.saturating_sub(1), HOLD_BATCHES);
+            self.growth = self.growth.saturating_sub(1);
+            self.hold = HOLD_BATCHES;
         }
     }
 
@@ -52,7 +53,8 @@ impl Pace {
     /// does not delay the others.
     fn after(&mut self, errors: &[Option<&AttemptError>]) -> Duration {
         let is_overload = |error: &&&AttemptError| matches!(error.status, None | Some(429 | 502..=504));
-        let delays = Vec::from_iter(errors.iter().flatten().filter(is_overload).map(|it| it.retry_after_us));
+        let delays: Vec<_> =
+            errors.iter().flatten().filter(is_overload).map(|it| it.retry_after_us).collect();
         let Some(&requested_us) = delays.iter().max() else {
             let successes = errors.iter().filter(|error| error.is_none()).count();
             let may_grow = self.hold == 0 && self.window() < WINDOW_MAX;
@@ -60,7 +62,8 @@ impl Pace {
             self.outages = 0;
             return Duration::ZERO;
         };
-        (self.growth, self.outages) = (0, if delays.len() == errors.len() { self.outages + 1 } else { 0 });
+        self.growth = 0;
+        self.outages = if delays.len() == errors.len() { self.outages + 1 } else { 0 };
         let backoff = Duration::from_millis(250 << self.outages.min(10)).min(PAUSE_MAX);
         backoff.max(Duration::from_micros(requested_us as u64))
     }
@@ -97,12 +100,14 @@ impl Sender {
 
     /// Sends one batch, or waits until there may be one.
     async fn step(&mut self) -> Result<(), CallError> {
-        let (service, control) = (self.service.clone(), self.control.clone());
+        let service = self.service.clone();
+        let control = self.control.clone();
         let [verdicts, findings] = EventType::ALL.map(|event| {
             let stream = service.router.registry().catalog().find(event.stream());
             service.high_watermarks.get_or_create(stream.expect("a leader has all system tables"))
         });
-        let (mut verdict, mut finding) = (pin!(verdicts.advanced()), pin!(findings.advanced()));
+        let mut verdict = pin!(verdicts.advanced());
+        let mut finding = pin!(findings.advanced());
         verdict.as_mut().enable();
         finding.as_mut().enable();
         drop(control.rescheduling.lock().await);
@@ -130,7 +135,7 @@ impl Sender {
     /// Sends a batch and records the results. Returns the pause before the next one.
     async fn deliver(&mut self, Batch { webhook, messages, .. }: Batch) -> Result<Duration, CallError> {
         let attempts = self.send_all(Arc::new(webhook.clone()), messages).await;
-        let errors = Vec::from_iter(attempts.iter().map(|attempt| attempt.error.as_ref()));
+        let errors: Vec<_> = attempts.iter().map(|attempt| attempt.error.as_ref()).collect();
         let pause = self.pace.after(&errors);
         if let Some(error) = errors.iter().flatten().next().map(|error| &error.message) {
             if self.logged_error.replace(error.clone()).as_ref() != Some(error) {
@@ -158,7 +163,8 @@ impl Sender {
         let client = cached.map_or_else(|| request::connect(&webhook.url), |(_, client)| Ok(client));
         self.client = client.clone().ok().map(|client| (webhook.url.clone(), client));
         let requests = messages.into_iter().enumerate().map(|(position, message)| {
-            let (client, webhook) = (client.clone(), webhook.clone());
+            let client = client.clone();
+            let webhook = webhook.clone();
             async move {
                 let error = request::send(client, &webhook, &message.id, &message.body).await.err();
                 (position, clock::now(), Attempt { message, error })
@@ -182,7 +188,9 @@ mod tests {
     fn only_an_unavailable_endpoint_is_paused() {
         let error = |status, retry_after_us| AttemptError { status, message: String::new(), retry_after_us };
         let mut pace = Pace::default();
-        (0..9).for_each(|_| assert!(pace.after(&[None; 64]).is_zero()));
+        for _ in 0..9 {
+            assert!(pace.after(&[None; 64]).is_zero());
+        }
         assert!(pace.after(&[Some(&error(Some(500), 0)), Some(&error(Some(400), 0))]).is_zero());
         assert_eq!(pace.window(), WINDOW_MAX);
         pace.observe(2 * SPREAD_MAX);

@@ -28,7 +28,9 @@ pub(crate) fn incompatibilities(
     writer: &Schema,
     steps: &mut usize,
 ) -> Option<Vec<Incompatibility>> {
-    let (seen, seen_order, found) = (BTreeSet::new(), Vec::new(), Vec::new());
+    let seen = BTreeSet::new();
+    let seen_order = Vec::new();
+    let found = Vec::new();
     let mut check = Check { reader, writer, seen, seen_order, found, steps: 0, depth: 0 };
     check.node(reader.root(), writer.root(), "");
     *steps += check.steps;
@@ -95,7 +97,8 @@ impl<'s> Check<'s> {
     }
 
     fn mismatch(&mut self, reader: &Node, writer: &Node, path: &str) {
-        let (in_reader, in_writer) = (kind_name(reader), kind_name(writer));
+        let in_reader = kind_name(reader);
+        let in_writer = kind_name(writer);
         let description = format!(
             "The reader type {in_reader} at path '{path}' is incompatible with the writer type {in_writer}"
         );
@@ -130,7 +133,8 @@ impl<'s> Check<'s> {
     }
 
     fn named(&mut self, reader: &'s Node, writer: &'s Node, names: (&'s Name, &'s Name), path: &str) {
-        let (reader_name, writer_name) = (full_name(names.0), full_name(names.1));
+        let reader_name = full_name(names.0);
+        let writer_name = full_name(names.1);
         if !self.seen.insert((reader_name, writer_name)) {
             return;
         }
@@ -171,7 +175,8 @@ impl<'s> Check<'s> {
                 }
             }
             (Node::Enum(reader), Node::Enum(writer)) => {
-                let (in_reader, in_writer) = (&reader.symbols, &writer.symbols);
+                let in_reader = &reader.symbols;
+                let in_writer = &writer.symbols;
                 self.steps += in_reader.len() + in_writer.len();
                 let in_reader: BTreeSet<&String> = in_reader.iter().collect();
                 let missing = in_writer.iter().filter(|symbol| !in_reader.contains(symbol));

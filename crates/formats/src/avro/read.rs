@@ -185,7 +185,8 @@ impl<'de> Deserialize<'de> for Record {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Record, D::Error> {
         let decoding = CURRENT.take().expect("`Reader::read` has set the current record");
         let mut selected = Selected::new(&decoding.reader.selection);
-        let (node, position) = (decoding.reader.schema.root(), Some(Position::ROOT));
+        let node = decoding.reader.schema.root();
+        let position = Some(Position::ROOT);
         Datum { decoding: &decoding, selected: &mut selected, node, position }.deserialize(deserializer)?;
         Ok(Record(selected))
     }
@@ -322,7 +323,8 @@ impl<'de> Visitor<'de> for Datum<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(mut self, mut access: A) -> Result<(), A::Error> {
-        let (decoding, mut is_empty) = (self.decoding, true);
+        let decoding = self.decoding;
+        let mut is_empty = true;
         match self.node {
             // The schema has the names, and the library does not require that a record's keys are read.
             Node::Record(record) => {

@@ -62,7 +62,8 @@ pub(super) struct FieldAnnotations {
 impl Schema {
     pub(crate) fn parse(source: &SchemaSource) -> Result<Schema, String> {
         // As fields of one record, the documents can use the types of their predecessors.
-        let (mut reducer, mut fields) = (Reducer::default(), Vec::new());
+        let mut reducer = Reducer::default();
+        let mut fields = Vec::new();
         for text in source.references.iter().map(|(_, text)| text).chain([&source.text]) {
             fields.push(field(&format!("f{}", fields.len()), reducer.reduce(&parse_json(text)?, "")?));
         }
@@ -103,7 +104,7 @@ impl Schema {
 
     /// Returns the named types, sorted by name.
     pub(super) fn definitions(&self) -> Vec<&Node> {
-        let mut all = Vec::from_iter(self.resolved.borrow_names().get_names().values().copied());
+        let mut all: Vec<_> = self.resolved.borrow_names().get_names().values().copied().collect();
         all.sort_by_key(|&node| node.name().map(full_name));
         all
     }
@@ -220,7 +221,8 @@ impl Reducer {
         let name = self.define(json, enclosing)?;
         let declared =
             json["fields"].as_array().ok_or_else(|| format!("{name}: missing attribute \"fields\""))?;
-        let (mut fields, mut annotations) = (Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut annotations = Vec::new();
         self.depth += 1;
         for json in declared {
             let field_name = json["name"].as_str().ok_or_else(|| format!("{name}: a field has no name"))?;

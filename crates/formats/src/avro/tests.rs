@@ -312,7 +312,7 @@ fn comparison_of_complex_schemas_terminates() {
 
 #[test]
 fn comparisons_of_one_request_share_a_work_limit() {
-    let symbols = Vec::from_iter((0..20_000).map(|number| format!("s{number}")));
+    let symbols: Vec<_> = (0..20_000).map(|number| format!("s{number}")).collect();
     let schema =
         parse(&serde_json::json!({ "type": "enum", "name": "e", "symbols": symbols }).to_string()).unwrap();
     let mut work = Comparisons::default();

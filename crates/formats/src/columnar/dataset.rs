@@ -82,7 +82,8 @@ impl<W: Write + Send> DatasetWriter<W> {
             };
         }
         let options = ArrowWriterOptions::new().with_properties(properties.build());
-        let (options, schema) = (options.with_skip_arrow_metadata(true), schema_of(fields));
+        let options = options.with_skip_arrow_metadata(true);
+        let schema = schema_of(fields);
         Ok(Self { file: ArrowWriter::try_new_with_options(out, schema.clone(), options)?, schema })
     }
 
@@ -96,7 +97,8 @@ impl<W: Write + Send> DatasetWriter<W> {
     pub fn write(&mut self, group: &mut RowGroup<'_>) -> Result<(), ColumnarError> {
         let arrays = group.columns.iter_mut().map(ColumnBuilder::finish).collect();
         self.file.write(&RecordBatch::try_new(self.schema.clone(), arrays)?)?;
-        (group.rows, group.text_bytes) = (0, 0);
+        group.rows = 0;
+        group.text_bytes = 0;
         Ok(self.file.flush()?)
     }
 

@@ -57,7 +57,8 @@ pub(super) fn check_footer(source: &impl ChunkReader) -> Result<()> {
     let length = u64::from(u32::from_le_bytes([tail[0], tail[1], tail[2], tail[3]]));
     require(tail.ends_with(b"PAR1") && length <= end, "the footer is missing or encrypted")?;
     // This holds the number of children yet to be scanned for each enclosing group.
-    let (mut groups, mut is_valid) = (Vec::<u64>::new(), true);
+    let mut groups = Vec::<u64>::new();
+    let mut is_valid = true;
     scan(&mut source.get_read(end - length)?.take(length), STRUCT, &mut Vec::new(), &mut |path, number| {
         match path {
             // `SchemaElement.name`, which every element has.
@@ -80,14 +81,16 @@ pub(super) fn check_footer(source: &impl ChunkReader) -> Result<()> {
 
 /// Checks the page headers of a file without nested columns, and returns its row count.
 pub(super) fn check_pages(source: &impl ChunkReader, metadata: &ParquetMetaData) -> Result<u64> {
-    let (mut unclaimed, mut total) = (source.len(), 0);
+    let mut unclaimed = source.len();
+    let mut total = 0;
     for group in metadata.row_groups() {
         let expected = group.num_rows().cast_unsigned();
         for column in group.columns() {
             let (start, length) = column.byte_range();
             require(length <= unclaimed, "the columns are larger than the file")?;
             unclaimed -= length;
-            let (mut pages, mut rows) = (source.get_read(start)?.take(length), 0);
+            let mut pages = source.get_read(start)?.take(length);
+            let mut rows = 0;
             while pages.limit() > 0 {
                 rows += check_page(&mut pages, column.compression())?;
             }
@@ -101,7 +104,11 @@ pub(super) fn check_pages(source: &impl ChunkReader, metadata: &ParquetMetaData)
 
 /// Consumes a page and returns its row count.
 fn check_page(input: &mut dyn Read, mut codec: Compression) -> Result<u64> {
-    let (mut bytes, mut stored_bytes, mut level_bytes, mut rows, mut entries) = (0, 0, 0, 0, 0);
+    let mut bytes = 0;
+    let mut stored_bytes = 0;
+    let mut level_bytes = 0;
+    let mut rows = 0;
+    let mut entries = 0;
     scan(input, STRUCT, &mut Vec::new(), &mut |path, number| match path {
         [2] => bytes = number,
         [3] => stored_bytes = number,

@@ -61,7 +61,9 @@ impl ParquetReader {
             let options = ArrowReaderOptions::new().with_skip_arrow_metadata(true);
             let metadata = with_decoded_types(&ArrowReaderMetadata::load(&source, options)?)?;
             let schema = metadata.schema().clone();
-            let (mut columns, mut converters, mut row_bytes) = (Vec::new(), Vec::new(), 0);
+            let mut columns = Vec::new();
+            let mut converters = Vec::new();
+            let mut row_bytes = 0;
             for (field, stored) in
                 schema.fields().iter().zip(metadata.parquet_schema().root_schema().get_fields())
             {
@@ -117,7 +119,8 @@ impl ParquetReader {
                 require(self.rows_read == self.row_count, "the pages do not match the row count")?;
                 return Ok(None);
             };
-            (self.batch, self.index) = (batch?, 0);
+            self.batch = batch?;
+            self.index = 0;
         }
         let mut row = Vec::with_capacity(self.columns.len());
         for ((array, convert), (name, _)) in
@@ -254,9 +257,12 @@ fn time<T: ArrowPrimitiveType<Native: Into<i64>>, const UNIT_US: i64>(
 /// Rescales a decimal to 12 fractional digits, rounding half away from zero.
 fn decimal(digits: i256, scale: i8) -> Converted {
     let factor = i256::from_i128(10).checked_pow(scale.abs_diff(DECIMAL_SCALE as i8).into());
-    let unscaled = factor.and_then(|factor| match scale <= DECIMAL_SCALE as i8 {
-        true => digits.checked_mul(factor),
-        false => Some(digits / factor + digits % factor / (factor / i256::from_i128(2))),
+    let unscaled = factor.and_then(|factor| {
+        if scale <= DECIMAL_SCALE as i8 {
+            digits.checked_mul(factor)
+        } else {
+            Some(digits / factor + digits % factor / (factor / i256::from_i128(2)))
+        }
     });
     let value = unscaled.and_then(i256::to_i128).and_then(Decimal::from_unscaled).map(Value::Decimal);
     value.ok_or("value is out of range for DECIMAL, which allows 26 digits before the point")

@@ -153,7 +153,8 @@ impl<W: Write + Send> ColumnarWriter<W> {
             // Flushing ends the row group, which would otherwise accumulate in memory.
             Output::Parquet(file) => file.write(&batch).and_then(|()| file.flush())?,
         }
-        (self.rows, self.variable_bytes) = (0, 0);
+        self.rows = 0;
+        self.variable_bytes = 0;
         Ok(())
     }
 }

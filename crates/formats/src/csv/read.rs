@@ -41,7 +41,8 @@ impl CsvReader {
                 if fields[number..].iter().all(|field| field.target.omittable) {
                     return Ok(());
                 }
-                let (name, position) = (field.name.clone(), field.position);
+                let name = field.name.clone();
+                let position = field.position;
                 return Err(DecodeError::Missing { name, position, got: number });
             };
 

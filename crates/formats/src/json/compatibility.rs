@@ -122,7 +122,8 @@ impl<'a> Checker<'a> {
         if reader.is_null() || !self.assumed.insert(key.clone()) {
             return Ok(());
         }
-        let (mark, is_open) = (self.trail.len(), writers.iter().all(|schema| schema.is_null()));
+        let mark = self.trail.len();
+        let is_open = writers.iter().all(|schema| schema.is_null());
         self.trail.push(key);
         let written =
             self.narrow(Written { schemas: Vec::new(), unions: Vec::new(), types: ANY }, writers)?;
@@ -130,9 +131,10 @@ impl<'a> Checker<'a> {
             for key in self.trail.drain(mark..) {
                 self.assumed.remove(&key);
             }
-            match is_open {
-                true => format!("{path}: the reader restricts a value that the writer's schema leaves open"),
-                false => format!("{path}{problem}"),
+            if is_open {
+                format!("{path}: the reader restricts a value that the writer's schema leaves open")
+            } else {
+                format!("{path}{problem}")
             }
         })
     }
@@ -180,7 +182,8 @@ impl<'a> Checker<'a> {
 
     /// Returns whether two values are equal, including their `$ref` targets but not their annotations.
     fn is_same(&mut self, reader: &'a Value, writer: &'a Value) -> bool {
-        let (mut pending, mut followed) = (vec![(reader, writer)], BTreeSet::new());
+        let mut pending = vec![(reader, writer)];
+        let mut followed = BTreeSet::new();
         while let Some((left, right)) = pending.pop() {
             if self.steps > STEPS_MAX || self.spend(cost(left) + cost(right)).is_err() {
                 return false;
@@ -285,7 +288,8 @@ impl<'a> Checker<'a> {
         if self.is_unchanged(&[keyword], reader, written) {
             return Ok(());
         }
-        let (is_exclusive, has) = (keyword == "oneOf", |keyword| written.values(keyword).next().is_some());
+        let is_exclusive = keyword == "oneOf";
+        let has = |keyword| written.values(keyword).next().is_some();
         require(!is_exclusive || has("oneOf") || !has("anyOf"), "the reader replaces 'anyOf' with 'oneOf'")?;
         for types in (0..7).map(|bit| written.types & (1 << bit)).filter(|types| *types != 0) {
             // The caller splits the writer's unions if this fails.
@@ -411,7 +415,8 @@ impl<'a> Checker<'a> {
             Value::Array(prefix) => (&prefix[..], &schema["additionalItems"]),
             rest => (list(&schema["prefixItems"]), rest),
         };
-        let (read, writers) = (layout(reader), Vec::from_iter(written.schemas.iter().copied().map(layout)));
+        let read = layout(reader);
+        let writers: Vec<_> = written.schemas.iter().copied().map(layout).collect();
         let length = writers.iter().fold(read.0.len(), |length, (prefix, _)| length.max(prefix.len()));
         (0..=length).try_for_each(|at| {
             let item = |&(prefix, rest): &(&'a [Value], &'a Value)| prefix.get(at).unwrap_or(rest);

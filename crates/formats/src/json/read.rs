@@ -58,7 +58,8 @@ impl JsonReader {
                     field.target.omitted(writer).map_err(|reason| field.error(reason))?;
                 }
                 None => {
-                    let (name, position) = (field.name.clone(), field.position);
+                    let name = field.name.clone();
+                    let position = field.position;
                     return Err(DecodeError::Missing { name, position, got: record.count });
                 }
             }

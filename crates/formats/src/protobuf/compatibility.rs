@@ -11,11 +11,13 @@ const PROBLEMS_MAX: usize = 20;
 
 /// Returns the reasons that `reader` cannot read records written with `writer`.
 pub(crate) fn incompatibilities(reader: &FileDescriptor, writer: &FileDescriptor) -> Vec<String> {
-    let (read, written) = (reader.package_name(), writer.package_name());
+    let read = reader.package_name();
+    let written = writer.package_name();
     if read != written {
         return vec![format!("the reader's package '{read}' differs from the writer's package '{written}'")];
     }
-    let (mut problems, mut visited) = (Vec::new(), BTreeSet::new());
+    let mut problems = Vec::new();
+    let mut visited = BTreeSet::new();
     let mut pending: VecDeque<_> = writer.messages().collect();
     while let Some(written) = pending.pop_front()
         && problems.len() < PROBLEMS_MAX
@@ -74,7 +76,8 @@ fn compare_fields(
             report(&read, "shares the reader's oneof with a field that the writer can also set");
         }
         if encoding(&read) != encoding(&written) {
-            let (new, old) = (read.kind(), written.kind());
+            let new = read.kind();
+            let old = written.kind();
             report(&read, &format!("has type {new:?} in the reader's schema and {old:?} in the writer's"));
             continue;
         }

@@ -92,7 +92,8 @@ impl Reader {
     fn message_type(&self, data: &mut &[u8]) -> Option<MessageDescriptor> {
         let mut next =
             || decode_varint(data).ok().filter(|bits| bits & 1 == 0).map(|bits| (bits >> 1) as usize);
-        let (file, count) = (&self.schema.0, next()?);
+        let file = &self.schema.0;
+        let count = next()?;
         let mut message =
             file.file_descriptor_proto().message_type.get(if count == 0 { 0 } else { next()? })?;
         let mut name = format!("{}.{}", file.package_name(), message.name());
@@ -111,7 +112,8 @@ impl Reader {
         if let Some(plan) = plans.get(message.full_name()) {
             return plan.clone();
         }
-        let (mut plan, is_wrapper) = (Plan::default(), position.depth > 0 && is_wrapper(message));
+        let mut plan = Plan::default();
+        let is_wrapper = position.depth > 0 && is_wrapper(message);
         for field in message.fields() {
             let found = if is_wrapper { Some(position) } else { self.selection.find(position, field.name()) };
             let Some(found) = found else { continue };
@@ -270,7 +272,8 @@ fn for_each_occurrence<'a>(
 /// Decodes the last occurrence of a scalar field in `data`, or returns the field's default.
 fn scalar(field: &FieldDescriptor, data: &[u8]) -> Result<Item, Failure> {
     const NOT_SCALAR: &str = "expected a scalar type";
-    let (kind, mut last) = (field.kind(), &data[..0]);
+    let kind = field.kind();
+    let mut last = &data[..0];
     if field.is_list() || kind.as_message().is_some() {
         return Err(NOT_SCALAR.into());
     }

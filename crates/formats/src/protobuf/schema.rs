@@ -38,7 +38,8 @@ pub(crate) struct Schema(pub(super) FileDescriptor);
 
 impl Schema {
     pub(crate) fn parse(source: &SchemaSource) -> Result<Schema, String> {
-        let (mut files, mut elements) = (BTreeMap::new(), 0);
+        let mut files = BTreeMap::new();
+        let mut elements = 0;
         let references = source.references.iter().map(|(name, text)| (name.as_str(), text));
         for (name, text) in references.chain([(ROOT_NAME, &source.text)]) {
             files.insert(name.to_owned(), load(name, text, &mut elements)?);
@@ -98,7 +99,9 @@ fn check_copied_text(text: &str) -> Result<(), String> {
         Regex::new(&format!("(?s){comment}|{string}|[[:word:]]+|[[:punct:]]")).expect("the pattern is valid")
     });
     let tokens = TOKEN.find_iter(text).map(|token| token.as_str());
-    let (mut previous, mut name_bytes, mut ranges) = ("", 0, 0);
+    let mut previous = "";
+    let mut name_bytes = 0;
+    let mut ranges = 0;
     for token in tokens.filter(|token| !token.starts_with(['/', '#'])) {
         let is_word = token.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_');
         name_bytes = match token {
@@ -126,8 +129,8 @@ fn check_copied_text(text: &str) -> Result<(), String> {
 
 /// Bounds the number of paths through public imports. It can be exponential, and the library follows all.
 fn check_public_imports(files: &BTreeMap<String, File>) -> Result<(), String> {
-    let mut pending =
-        Vec::from_iter(files.values().flat_map(|file| &file.file_descriptor_proto().dependency));
+    let mut pending: Vec<_> =
+        files.values().flat_map(|file| &file.file_descriptor_proto().dependency).collect();
     let mut visits = 0;
     while let Some(name) = pending.pop() {
         let Some(file) = files.get(name).map(File::file_descriptor_proto) else { continue };
@@ -143,7 +146,11 @@ fn check_public_imports(files: &BTreeMap<String, File>) -> Result<(), String> {
 
 /// Checks one element of a file descriptor and its children. `name_bytes` is the length of its scope's name.
 fn check_limits(element: &DynamicMessage, mut name_bytes: usize, elements: &mut usize) -> Result<(), String> {
-    let (mut fields, mut numbers, mut ranges, mut option_messages, mut reference_bytes) = (0, 0, 0, 0, 0);
+    let mut fields = 0;
+    let mut numbers = 0;
+    let mut ranges = 0;
+    let mut option_messages = 0;
+    let mut reference_bytes = 0;
     for (field, value) in element.fields() {
         match (field.name(), value) {
             ("name" | "package", Value::String(name)) => name_bytes += name.len() + 1,

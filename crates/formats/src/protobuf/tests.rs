@@ -44,7 +44,7 @@ fn selects_and_converts_fields() {
     // A `|` separates messages that are concatenated, and therefore merged.
     let check = |texts: &str, name: &str, target: Type, expected: Value| {
         let encode = |text| DynamicMessage::parse_text_format(payment.clone(), text).unwrap().encode_to_vec();
-        let data = Vec::from_iter([0].into_iter().chain(texts.split('|').flat_map(encode)));
+        let data: Vec<_> = [0].into_iter().chain(texts.split('|').flat_map(encode)).collect();
         assert_eq!(read(&data, name, target), Ok(expected), "{name} in {texts}");
     };
     check("parts { id: 1 }", "id", Type::Integer, Value::Integer(0));

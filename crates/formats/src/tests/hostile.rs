@@ -66,7 +66,10 @@ fn random_bytes() {
 
 /// Splits a CSV record one character at a time, as a reference implementation.
 fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
-    let (mut fields, mut field, mut quoted, mut was_quoted) = (Vec::new(), String::new(), false, false);
+    let mut fields = Vec::new();
+    let mut field = String::new();
+    let mut quoted = false;
+    let mut was_quoted = false;
     let mut characters = text.chars().peekable();
     while let Some(c) = characters.next() {
         if quoted {
@@ -81,7 +84,8 @@ fn naive_split(text: &str, csv: &CsvOptions) -> Option<Vec<String>> {
         } else if was_quoted || "\r\n".contains(c) {
             return None;
         } else if c == char::from(csv.quote) && field.is_empty() {
-            (quoted, was_quoted) = (true, true);
+            quoted = true;
+            was_quoted = true;
         } else {
             field.push(c);
         }

@@ -123,7 +123,8 @@ fn single_column_key_round_trips_as_first_parameter() {
     for _ in 0..ROWS {
         let values = any_row(&mut random, &table);
         let row = row(&table, &values);
-        let (mut key, mut value) = (Vec::new(), Vec::new());
+        let mut key = Vec::new();
+        let mut value = Vec::new();
         assert!(encoder.key(row.as_ref(), &mut key));
         encoder.value(row.as_ref(), &mut value);
         assert_eq!(key, values[whole].to_string().as_bytes());

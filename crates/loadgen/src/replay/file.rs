@@ -47,7 +47,8 @@ pub fn survey(path: &Path) -> Result<(Survey, Option<String>)> {
 
 /// Reads the station names from the first column, skipping the header.
 pub fn station_names(path: &Path) -> Result<BTreeSet<String>> {
-    let (mut records, mut names) = (open(path)?, BTreeSet::new());
+    let mut records = open(path)?;
+    let mut names = BTreeSet::new();
     let mut next = || records.next_record().with_context(|| path.display().to_string());
     let _header = next()?;
     while let Some(record) = next()? {

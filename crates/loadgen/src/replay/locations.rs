@@ -128,7 +128,8 @@ fn unique_match(known: &[(String, i16)], fits: impl Fn(&str) -> bool) -> Option<
 }
 
 fn abbreviates(short: &str, long: &str) -> bool {
-    let (mut short, mut long) = (short.split(' '), long.split(' '));
+    let mut short = short.split(' ');
+    let mut long = long.split(' ');
     loop {
         match (short.next(), long.next()) {
             (None, None) => return true,

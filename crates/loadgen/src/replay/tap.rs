@@ -106,7 +106,8 @@ pub fn read(fields: &StringRecord) -> Result<TflTap<'_>, LineError> {
 fn minute_of_day(time: &str) -> Option<u32> {
     let (hours, minutes) = time.split_once(':')?;
     let number = |text: &str| text.parse::<u32>().ok().filter(|_| text.len() == 2 && !text.starts_with('+'));
-    let (hours, minutes) = (number(hours)?, number(minutes)?);
+    let hours = number(hours)?;
+    let minutes = number(minutes)?;
     (hours < HOURS_OF_SERVICE && minutes < 60).then_some(hours * 60 + minutes)
 }
 

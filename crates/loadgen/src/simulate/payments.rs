@@ -169,7 +169,8 @@ pub(crate) fn past_month() -> impl Iterator<Item = PastTransaction> {
     const MONTH_US: i64 = 30 * 86_400_000_000;
     let mut random = SmallRng::seed_from_u64(0);
     (1..=PAYMENTS).map(move |number| {
-        let (is_fraud, mut account) = (random.random_bool(0.01), random.random_range(1..=ACCOUNTS));
+        let is_fraud = random.random_bool(0.01);
+        let mut account = random.random_range(1..=ACCOUNTS);
         if is_fraud && random.random_bool(0.75) {
             account = account.next_multiple_of(TAGGED_EVERY);
         }
@@ -242,7 +243,9 @@ mod tests {
             assert!(share > 0.0 && share < 0.05, "signal {number}: {share}");
         }
         let mut per_user: BTreeMap<&str, u32> = BTreeMap::new();
-        all.iter().for_each(|payment| *per_user.entry(&payment.user_id).or_default() += 1);
+        for payment in all.iter() {
+            *per_user.entry(&payment.user_id).or_default() += 1;
+        }
         assert!(per_user.values().any(|count| *count > 10), "expected a burst from one user");
         assert!(all.iter().all(|payment| payment.transaction_amount > 0.0));
     }

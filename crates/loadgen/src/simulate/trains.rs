@@ -111,7 +111,8 @@ mod tests {
             let train_events: Vec<_> =
                 events(120_000_000).into_iter().filter(|event| event.train_id == train_id).collect();
             for pair in train_events.windows(2) {
-                let (before, after) = (pair[0], pair[1]);
+                let before = pair[0];
+                let after = pair[1];
                 let station = &STATIONS[before.station_id as usize - 1];
                 let apart_us = after.time_us - before.time_us;
                 match before.activity {

@@ -116,16 +116,18 @@ impl Translator<'_> {
             "Clip" => {
                 for (position, name, none, function) in [(1, "min", f64::MIN, MAX), (2, "max", f64::MAX, MIN)]
                 {
-                    let bound = match operator.has_input(position) {
-                        true => self.input(operator, position)?,
-                        false => Tensor::list(first.element, &[operator.float(name, none)]),
+                    let bound = if operator.has_input(position) {
+                        self.input(operator, position)?
+                    } else {
+                        Tensor::list(first.element, &[operator.float(name, none)])
                     };
                     first = self.zip(&first, &bound, function)?;
                 }
                 Ok(first)
             }
             "Where" => {
-                let (yes, no) = (self.input(operator, 1)?, self.input(operator, 2)?);
+                let yes = self.input(operator, 1)?;
+                let no = self.input(operator, 2)?;
                 self.elementwise([&first, &yes, &no], yes.element, Step::Select)
             }
             "Softmax" => {
@@ -190,9 +192,10 @@ impl Translator<'_> {
 
     fn reduction(&mut self, operator: &Operator<'_>, tensor: Tensor) -> Result<Tensor, String> {
         require!(operator.integer("select_last_index", 0) == 0, "select_last_index must be 0");
-        let (axes, element) = match operator.kind.starts_with("Arg") {
-            true => (vec![operator.integer("axis", 0)], Type::Int64),
-            false => (self.parameter(operator, 1, "axes")?, tensor.element),
+        let (axes, element) = if operator.kind.starts_with("Arg") {
+            (vec![operator.integer("axis", 0)], Type::Int64)
+        } else {
+            (self.parameter(operator, 1, "axes")?, tensor.element)
         };
         let axes = axes.iter().map(|axis| tensor.axis(*axis)).collect::<Result<Vec<_>, _>>()?;
         let reduces_all = axes.is_empty() && operator.integer("noop_with_empty_axes", 0) == 0;

@@ -75,7 +75,8 @@ impl<'a> Graph<'a> {
     pub(super) fn new(bytes: &'a [u8]) -> Result<Graph<'a>, String> {
         let graph = Message::new(bytes)?.message(tag::MODEL_GRAPH)?;
         let list = |what, tag| collect(what, OPERATORS_MAX, graph.fields(tag).map(Message::new));
-        let (mut constants, mut inputs) = (BTreeMap::new(), Vec::new());
+        let mut constants = BTreeMap::new();
+        let mut inputs = Vec::new();
         for constant in list("constants", tag::GRAPH_INITIALIZER)? {
             constants.insert(constant.text(tag::TENSOR_NAME)?, constant);
         }
@@ -89,9 +90,12 @@ impl<'a> Graph<'a> {
         }
         let nodes = list("operators", tag::GRAPH_NODE)?;
         let output = list("outputs", tag::GRAPH_OUTPUT)?.last().ok_or(CORRUPT)?.text(tag::VALUE_NAME)?;
-        let (mut needed, mut operators, mut edges) = (BTreeSet::from([output]), Vec::new(), 0);
+        let mut needed = BTreeSet::from([output]);
+        let mut operators = Vec::new();
+        let mut edges = 0;
         for node in nodes.into_iter().rev() {
-            let (inputs, outputs) = (names(node, tag::NODE_INPUT)?, names(node, tag::NODE_OUTPUT)?);
+            let inputs = names(node, tag::NODE_INPUT)?;
+            let outputs = names(node, tag::NODE_OUTPUT)?;
             edges += inputs.len() + outputs.len();
             require!(edges <= 10 * OPERATORS_MAX, "operators have too many inputs; train a smaller model");
             if outputs.iter().any(|name| needed.contains(name)) {
@@ -143,7 +147,8 @@ fn strings(message: Message<'_>, tag: u64, model: &mut Model) -> Result<Vec<f64>
 
 /// Decodes a `TensorProto`.
 pub(super) fn constant(tensor: Message<'_>, model: &mut Model) -> Result<Tensor, String> {
-    let (element, raw) = (Type::new(tensor.integer(tag::TENSOR_DATA_TYPE))?, tag::TENSOR_RAW);
+    let element = Type::new(tensor.integer(tag::TENSOR_DATA_TYPE))?;
+    let raw = tag::TENSOR_RAW;
     let is_raw = !tensor.bytes(raw).is_empty();
     let numbers = match element {
         Type::Float => tensor.floats(if is_raw { raw } else { tag::TENSOR_FLOATS }),

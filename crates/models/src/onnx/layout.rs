@@ -13,19 +13,21 @@ impl Translator<'_> {
         operator: &Operator<'_>,
         first: Tensor,
     ) -> Result<Tensor, String> {
-        let (shape, rank) = (&first.shape, first.shape.len());
+        let shape = &first.shape;
+        let rank = first.shape.len();
         let resolved = |axes: Vec<i64>, rank| {
             axes.iter().map(|axis| resolve(*axis, rank)).collect::<Result<Vec<_>, _>>()
         };
         match operator.kind {
             "Identity" => Ok(first),
             "Shape" if !operator.has("start") && !operator.has("end") => {
-                Ok(Tensor::list(Type::Int64, &Vec::from_iter(shape.iter().map(|size| *size as f64))))
+                Ok(Tensor::list(Type::Int64, &shape.iter().map(|size| *size as f64).collect::<Vec<_>>()))
             }
             "ConstantOfShape" => {
-                let value = match operator.has("value") {
-                    true => operator.tensor("value", &mut self.model)?,
-                    false => Tensor::list(Type::Float, &[0.0]),
+                let value = if operator.has("value") {
+                    operator.tensor("value", &mut self.model)?
+                } else {
+                    Tensor::list(Type::Float, &[0.0])
                 };
                 value.reshape(Vec::new())?.broadcast(&to_shape(&first.integers()?)?)
             }
@@ -47,7 +49,8 @@ impl Translator<'_> {
             }
             "Unsqueeze" => {
                 let axes = self.parameter(operator, 1, "axes")?;
-                let (rank, mut sizes) = (rank + axes.len(), shape.iter().copied());
+                let rank = rank + axes.len();
+                let mut sizes = shape.iter().copied();
                 let axes = resolved(axes, rank)?;
                 first.reshape(
                     (0..rank)
@@ -58,7 +61,7 @@ impl Translator<'_> {
             "Transpose" if operator.has("perm") => {
                 first.transpose(&resolved(operator.integers("perm")?, rank)?)
             }
-            "Transpose" => first.transpose(&Vec::from_iter((0..rank).rev())),
+            "Transpose" => first.transpose(&(0..rank).rev().collect::<Vec<_>>()),
             "Concat" => self.concat(operator, &first),
             "Slice" => self.slice(operator, first),
             "Gather" => {
@@ -66,7 +69,8 @@ impl Translator<'_> {
                 self.gather(&first, operator.integer("axis", 0), &indices)
             }
             "GatherElements" => {
-                let (axis, indices) = (operator.integer("axis", 0), self.input(operator, 1)?);
+                let axis = operator.integer("axis", 0);
+                let indices = self.input(operator, 1)?;
                 first.only_axis(axis)?;
                 self.gather(&first, axis, &indices)?.reshape(indices.shape)
             }
@@ -76,8 +80,10 @@ impl Translator<'_> {
 
     fn concat(&mut self, operator: &Operator<'_>, first: &Tensor) -> Result<Tensor, String> {
         let axis = first.axis(operator.integer("axis", 1))?;
-        let (outer, inner) = (&first.shape[..axis], &first.shape[axis + 1..]);
-        let (mut parts, mut size) = (Vec::new(), 0);
+        let outer = &first.shape[..axis];
+        let inner = &first.shape[axis + 1..];
+        let mut parts = Vec::new();
+        let mut size = 0;
         for position in 0..operator.inputs.len() {
             let Tensor { shape, values, .. } = self.input(operator, position)?;
             require!(
@@ -97,7 +103,8 @@ impl Translator<'_> {
     }
 
     fn slice(&mut self, operator: &Operator<'_>, mut tensor: Tensor) -> Result<Tensor, String> {
-        let (starts, ends) = (self.parameter(operator, 1, "starts")?, self.parameter(operator, 2, "ends")?);
+        let starts = self.parameter(operator, 1, "starts")?;
+        let ends = self.parameter(operator, 2, "ends")?;
         let axes = self.parameter(operator, 3, "axes")?;
         require!(self.parameter(operator, 4, "steps")?.iter().all(|step| *step == 1), "steps must be 1");
         for (position, (start, end)) in starts.into_iter().zip(ends).enumerate() {

@@ -160,10 +160,12 @@ impl<'a> Translator<'a> {
         let targets = operator.integer("n_targets", operator.integer("targets", 1)) as usize;
         let width = labels.as_ref().map_or(targets, |labels| labels.values.len());
         require!(!is_classifier || width > 1, "model has one class; train with both kinds of labels");
-        let (transform, element) = (operator.text("post_transform", "NONE")?, row.element);
-        let (sums, has_negative) = match operator.kind.starts_with("Tree") {
-            true => self.trees(operator, row, width)?,
-            false => (self.linear(operator, &row)?, true),
+        let transform = operator.text("post_transform", "NONE")?;
+        let element = row.element;
+        let (sums, has_negative) = if operator.kind.starts_with("Tree") {
+            self.trees(operator, row, width)?
+        } else {
+            (self.linear(operator, &row)?, true)
         };
         let mut scores = sums.values.to_vec();
         if let (true, &[second]) = (is_classifier, &scores[..]) {

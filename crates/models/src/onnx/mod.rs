@@ -29,9 +29,10 @@ pub(crate) fn read(bytes: &[u8]) -> Result<Model, String> {
         Model::new(graph.inputs.iter().map(|input| input.width).sum(), Precision::Double)?;
     // A single input has a generic name, such as `X`.
     if graph.inputs.len() > 1 {
-        model.name_inputs(&Vec::from_iter(graph.inputs.iter().map(|input| input.name)));
+        model.name_inputs(&graph.inputs.iter().map(|input| input.name).collect::<Vec<_>>());
     }
-    let (mut tensors, mut start) = (BTreeMap::new(), 0);
+    let mut tensors = BTreeMap::new();
+    let mut start = 0;
     for input in &graph.inputs {
         let mut values = slots[start..][..input.width].to_vec();
         let kind = match input.element {
@@ -126,9 +127,10 @@ impl<'a> Translator<'a> {
         position: usize,
         name: &str,
     ) -> Result<Vec<i64>, String> {
-        let list = match operator.has_input(position) {
-            true => self.tensor(operator.inputs[position])?.integers()?,
-            false => operator.integers(name)?,
+        let list = if operator.has_input(position) {
+            self.tensor(operator.inputs[position])?.integers()?
+        } else {
+            operator.integers(name)?
         };
         require!(list.len() <= tensor::RANK_MAX, "{name} has too many values");
         Ok(list)

@@ -10,11 +10,14 @@ pub(super) const CORRUPT: &str = "file is corrupt or not an ONNX model";
 pub(super) struct Message<'a>(&'a [u8]);
 
 fn varint(bytes: &mut &[u8]) -> Option<u64> {
-    let (mut value, mut shift) = (0, 0);
+    let mut value = 0;
+    let mut shift = 0;
     while let [byte, rest @ ..] = *bytes
         && shift < 64
     {
-        (value, shift, *bytes) = (value | (u64::from(byte & 0x7f) << shift), shift + 7, rest);
+        value = value | (u64::from(byte & 0x7f) << shift);
+        shift = shift + 7;
+        *bytes = rest;
         if *byte < 0x80 {
             return Some(value);
         }

@@ -31,8 +31,8 @@ pub(super) fn find(
 impl<'a> Translator<'a> {
     pub(super) fn gather(&mut self, data: &Tensor, axis: i64, indices: &Tensor) -> Result<Tensor, String> {
         let axis = data.axis(axis)?;
-        let (size, shape) =
-            (data.shape[axis], [&data.shape[..axis], &indices.shape, &data.shape[axis + 1..]].concat());
+        let size = data.shape[axis];
+        let shape = [&data.shape[..axis], &indices.shape, &data.shape[axis + 1..]].concat();
         if let Ok(indices) = indices.integers() {
             let positions =
                 indices.iter().map(|index| resolve(*index, size)).collect::<Result<Vec<_>, _>>()?;
@@ -42,7 +42,8 @@ impl<'a> Translator<'a> {
         self.model.precision = data.element.precision();
         let from_start = |index, size| if index < 0.0 { index + size } else { index };
         let indices = self.model.map_with(&indices.values, Operand::Constant(size as f64), from_start)?;
-        let (keys, mut values) = (positions(size), Vec::new());
+        let keys = positions(size);
+        let mut values = Vec::new();
         for row in data.values.chunks(size) {
             for index in &indices {
                 values.push(find(&mut self.model, &keys, *index, row)?);
@@ -53,13 +54,16 @@ impl<'a> Translator<'a> {
 
     /// Translates `TopK` by ranking every element, and returns the values.
     pub(super) fn top_k(&mut self, operator: &Operator<'a>, row: &Tensor) -> Result<Tensor, String> {
-        let (axis, all) = (row.only_axis(operator.integer("axis", -1))?, positions(row.values.len()));
+        let axis = row.only_axis(operator.integer("axis", -1))?;
+        let all = positions(row.values.len());
         let count = self.input(operator, 1)?.integers()?[0] as usize;
         let is_ahead: [Function; 2] = match operator.integer("largest", 1) {
             0 => [|a, b| f64::from(a <= b), |a, b| f64::from(a < b)],
             _ => [|a, b| f64::from(a >= b), |a, b| f64::from(a > b)],
         };
-        let (mut ranks, mut values, mut indices) = (Vec::new(), Vec::new(), Vec::new());
+        let mut ranks = Vec::new();
+        let mut values = Vec::new();
+        let mut indices = Vec::new();
         for (position, value) in row.values.iter().enumerate() {
             let mut ahead = self.model.map_with(&row.values[..position], *value, is_ahead[0])?;
             ahead.extend(self.model.map_with(&row.values[position..], *value, is_ahead[1])?);

@@ -127,7 +127,8 @@ impl Tensor {
         let value = |mut position: usize| {
             let mut offset = 0;
             for (size, stride) in shape.iter().zip(strides).rev() {
-                (offset, position) = (offset + position % size * stride, position / size);
+                offset = offset + position % size * stride;
+                position = position / size;
             }
             self.values[offset]
         };
@@ -162,7 +163,8 @@ impl Tensor {
 
     /// Selects positions along an axis.
     pub(super) fn take(&self, axis: usize, positions: &[usize]) -> Result<Tensor, String> {
-        let (mut shape, stride) = (self.shape.clone(), self.stride(axis));
+        let mut shape = self.shape.clone();
+        let stride = self.stride(axis);
         shape[axis] = positions.len();
         let mut values = Vec::with_capacity(length(&shape)?);
         for block in self.values.chunks((stride * self.shape[axis]).max(1)) {

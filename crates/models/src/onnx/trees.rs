@@ -62,7 +62,8 @@ pub(super) fn forest(
         _ => &bases[..],
     };
     let mut forest = Forest::new(if is_single { 1 } else { width }, bases)?;
-    (forest.nodes, forest.roots) = (nodes, roots);
+    forest.nodes = nodes;
+    forest.roots = roots;
     Ok((forest, leaves.iter().any(|leaf| leaf.2 < 0.0)))
 }
 
@@ -84,8 +85,9 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
         positions.0.is_sorted_by(|a, b| (a.0, a.1) < (b.0, b.1)),
         "nodes_nodeids contains a duplicate node"
     );
-    let (inputs, if_true, if_false) =
-        (list("nodes_featureids")?, list("nodes_truenodeids")?, list("nodes_falsenodeids")?);
+    let inputs = list("nodes_featureids")?;
+    let if_true = list("nodes_truenodeids")?;
+    let if_false = list("nodes_falsenodeids")?;
     let missing_is_true = operator.integers("nodes_missing_value_tracks_true")?;
     let node = |(node, mode): (usize, &[u8])| {
         let (test, is_negated) = match mode {
@@ -98,8 +100,8 @@ fn nodes(operator: &Operator<'_>, model: &mut Model) -> Result<(Vec<Node>, Posit
             b"BRANCH_GT" => (Test::AtMost, true),
             _ => return Err(format!("node {node} has an unsupported mode")),
         };
-        let (yes, no) =
-            (positions.get(trees[node], if_true[node])?, positions.get(trees[node], if_false[node])?);
+        let yes = positions.get(trees[node], if_true[node])?;
+        let no = positions.get(trees[node], if_false[node])?;
         // ONNX Runtime treats a missing input as unequal to every threshold.
         let is_true = mode == b"BRANCH_NEQ" || missing_is_true.get(node) == Some(&1);
         Ok(Node::Branch(Branch {
@@ -123,7 +125,9 @@ fn leaves(
     let weights = operator.floats(&format!("{prefix}_weights"), model)?;
     require!(!weights.is_empty(), "{prefix}_weights is missing");
     let list = |name| list(operator, &format!("{prefix}_{name}"), weights.len());
-    let (trees, nodes, outputs) = (list("treeids")?, list("nodeids")?, list("ids")?);
+    let trees = list("treeids")?;
+    let nodes = list("nodeids")?;
+    let outputs = list("ids")?;
     let leaf = |at: usize| {
         Ok((positions.get(trees[at], nodes[at])?, outputs[at].try_into().unwrap_or(u32::MAX), weights[at]))
     };

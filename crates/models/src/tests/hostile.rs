@@ -83,7 +83,8 @@ fn amplification_is_rejected() {
 }
 
 fn mutate(bytes: &mut Vec<u8>, random: &mut SmallRng) {
-    let (at, other) = (random.random_range(0..bytes.len()), random.random_range(0..bytes.len()));
+    let at = random.random_range(0..bytes.len());
+    let other = random.random_range(0..bytes.len());
     match random.random_range(0..10) {
         0 => bytes.truncate(at + 1),
         1 => bytes.insert(at, bytes[other]),
@@ -101,14 +102,17 @@ fn mutated_files_never_panic() {
     let numbers = [f64::NAN, 0.0, -1.0, 7.0, f64::MAX, f64::NEG_INFINITY];
     let mut random = SmallRng::seed_from_u64(8);
     for file in reference().scores.into_keys().chain(zoo::files("zoo")) {
-        let (original, mut accepted) = (fixture(&file), 0);
+        let original = fixture(&file);
+        let mut accepted = 0;
         for _ in 0..mutants {
             let mut bytes = original.clone();
-            (0..random.random_range(1..3)).for_each(|_| mutate(&mut bytes, &mut random));
+            for _ in 0..random.random_range(1..3) {
+                mutate(&mut bytes, &mut random);
+            }
             let Ok(scorer) = read(&file, &bytes).map(scorer) else { continue };
             accepted += 1;
-            let row =
-                Vec::from_iter(scorer.model.inputs.iter().map(|_| *numbers.choose(&mut random).unwrap()));
+            let row: Vec<_> =
+                scorer.model.inputs.iter().map(|_| *numbers.choose(&mut random).unwrap()).collect();
             scorer.contributions(&row);
             scorer.score(row);
         }

@@ -45,7 +45,8 @@ fn is_close(found: Option<f64>, expected: Option<f64>) -> bool {
 
 #[test]
 fn scores_match_libraries_and_are_deterministic() {
-    let (Reference { inputs, scores }, mut hash) = (reference(), digest::Context::new(&SHA256));
+    let Reference { inputs, scores } = reference();
+    let mut hash = digest::Context::new(&SHA256);
     for (file, scores) in scores {
         let model = load(&file);
         for (row, expected) in inputs.iter().zip(scores) {

@@ -18,7 +18,9 @@ fn branch(children: [u32; 2]) -> Node {
 fn ensemble(nodes: Vec<Node>, roots: Vec<usize>) -> Scorer {
     let (mut model, row) = Model::new(1, Precision::Single).unwrap();
     let mut forest = Forest::new(1, &[0.5]).unwrap();
-    (forest.covers, forest.nodes, forest.roots) = (vec![1.0; nodes.len()], nodes, roots);
+    forest.covers = vec![1.0; nodes.len()];
+    forest.nodes = nodes;
+    forest.roots = roots;
     let sums = model.push(Step::Forest(row, forest.into())).unwrap();
     scorer(model.finish(sums, Link::Identity).unwrap())
 }

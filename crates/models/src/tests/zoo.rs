@@ -65,7 +65,7 @@ fn sampled_contributions_add_up_to_the_difference_from_the_mean_score() {
     for file in ["zoo/isolation.onnx", "zoo/stacking.onnx", "zoo/columns_one_hot.onnx"] {
         let samples = samples(file, &load(file));
         let scorer = samples.verify(load(file)).unwrap();
-        let scores = Vec::from_iter(samples.rows.iter().filter_map(|row| row.score));
+        let scores: Vec<_> = samples.rows.iter().filter_map(|row| row.score).collect();
         let expected = scores[0] - scores.iter().sum::<f64>() / scores.len() as f64;
         let found = scorer.contributions(&scorer.background[0]).unwrap();
         assert_eq!(found.method, "sampled_shapley");

@@ -62,7 +62,8 @@ impl Request {
     /// Replies to calls that must not run again and removes them from `batch`. The remaining calls will write
     /// receipts.
     pub(super) fn intercept(&self, router: &CallRouter, batch: &mut Batch) {
-        let (registry, mut steps) = (router.registry(), FxHashMap::default());
+        let registry = router.registry();
+        let mut steps = FxHashMap::default();
         let arrivals = [Arrival::one(batch.received_us)];
         for call in std::mem::take(&mut batch.calls) {
             let procedure = &registry.get(call.procedure).procedure;
@@ -88,7 +89,9 @@ impl Request {
                 batch.calls.push(call);
             }
         }
-        let (id, channel, write_failure) = (self.id, self.channel.clone(), self.write_failure);
+        let id = self.id;
+        let channel = self.channel.clone();
+        let write_failure = self.write_failure;
         let forwarded =
             Forwarded { channel, identify: Box::new(move |handle| (id, steps[&handle])), write_failure };
         batch.sink = Arc::new(Sink { inner: batch.sink.clone(), forwarded });

@@ -36,7 +36,8 @@ async fn read(router: &CallRouter, sha256: &str) -> Result<Vec<u8>, CallError> {
 /// Loads the models that `pack` references. Hold the result while compiling the pack. A file that is missing
 /// or invalid is reported by the compiler.
 pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, SchemaRejection> {
-    let (count, limit) = (model_store::references(pack).count(), limits::PACK_MODEL_REFERENCES_MAX);
+    let count = model_store::references(pack).count();
+    let limit = limits::PACK_MODEL_REFERENCES_MAX;
     if count > limit {
         let reason = format!("pack {} references {count} model files; the limit is {limit}", pack.name);
         return Err(SchemaRejection::User(reason));
@@ -52,7 +53,8 @@ pub async fn load(router: &CallRouter, pack: &PackDef) -> Result<ModelSet, Schem
         recent.truncate(limits::RECENT_MODEL_SETS_MAX);
     }
     for hash in hashes {
-        let (bytes, models) = (read(router, &hash).await?, models.clone());
+        let bytes = read(router, &hash).await?;
+        let models = models.clone();
         // The thread owns the lock, because it continues if the request is canceled.
         recent = run_in_background(move || {
             models.unloaded().filter(|file| file.hash == hash).for_each(|file| file.load(&bytes));

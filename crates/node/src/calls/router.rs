@@ -219,7 +219,8 @@ impl CallRouter {
 
     /// Logs that an event had a misspelled field. The rate is limited for each policy.
     pub fn log_misspelling(&self, policy: &Policy, warning: &MessageError) {
-        let (policy, now_us) = (&policy.id.full_name, tollgate_sys::clock::stopwatch_us());
+        let policy = &policy.id.full_name;
+        let now_us = tollgate_sys::clock::stopwatch_us();
         let due = self.misspelling_logs.write().entry(policy.clone()).or_default().try_acquire(now_us);
         if let Some(suppressed) = due {
             let warning = warning.to_string();

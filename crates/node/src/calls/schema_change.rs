@@ -167,7 +167,8 @@ impl SchemaChanges {
         text: String,
         dialect: ddl::Dialect,
     ) -> Result<Vec<ModelSet>, SchemaRejection> {
-        let (registry, mut loaded) = (self.router.registry(), Vec::new());
+        let registry = self.router.registry();
+        let mut loaded = Vec::new();
         if text.contains("sha256:") {
             let packs = run_in_background(move || {
                 let mut after = (**registry.catalog()).clone();
@@ -209,7 +210,8 @@ impl SchemaChanges {
 
     async fn change(&self, build_change: ChangeBuilder) -> Result<Vec<String>, SchemaRejection> {
         let _guard = self.change_lock.lock().await;
-        let (started, leader_epoch) = (clock::now(), self.replication.leadership().leader_epoch);
+        let started = clock::now();
+        let leader_epoch = self.replication.leadership().leader_epoch;
         let dependents: Vec<_> = self.dependents.lock().iter().filter_map(Weak::upgrade).collect();
         let planner = Planner {
             registry: self.router.registry(),
@@ -222,7 +224,8 @@ impl SchemaChanges {
         let plan = move || planner.plan(build_change).map(|plan| (plan, planner));
         let (Plan { mut change, next, is_prepared, warnings }, planner) = run_in_background(plan).await??;
         let registry = self.router.registry();
-        let (mut rows_left, hold) = (0, LongestHold::default());
+        let mut rows_left = 0;
+        let hold = LongestHold::default();
         if change.needs_snapshots() {
             (rows_left, change) = self.catch_up(planner, change, &hold).await?;
         } else if is_prepared {
@@ -262,7 +265,9 @@ impl SchemaChanges {
         let outdated = self.previous_registry.lock().replace(registry);
         let registry = self.router.registry();
         run_in_background(move || {
-            dependents.iter().for_each(|dependent| dependent.on_schema_change(&registry));
+            for dependent in dependents.iter() {
+                dependent.on_schema_change(&registry);
+            }
             drop(outdated);
         })
         .await?;
@@ -295,7 +300,8 @@ impl SchemaChanges {
     async fn copy_pending_rows(&self, change: &SchemaChange, hold: &LongestHold) -> Result<usize, CallError> {
         let mut backlogs = vec![Backlog::default(); usize::from(self.router.ring().partitions())];
         let mut unlisted_steps = vec![0; backlogs.len()];
-        let (mut fewest, mut stalled_steps) = (usize::MAX, 0);
+        let mut fewest = usize::MAX;
+        let mut stalled_steps = 0;
         let mut has_calls = self.board.watch_calls();
         loop {
             let started = clock::now();
@@ -307,7 +313,9 @@ impl SchemaChanges {
             let results = self.run_steps(hold, step).await?;
             let [written, unlisted]: [Vec<usize>; 2] =
                 [0, 1].map(|column| results.iter().map(|result| result[column] as usize).collect());
-            backlogs.iter_mut().zip(&written).for_each(|(backlog, &left)| backlog.after_step(left));
+            for (backlog, &left) in backlogs.iter_mut().zip(&written) {
+                backlog.after_step(left);
+            }
             let left = written.iter().chain(&unlisted).sum();
             (fewest, stalled_steps) = if left < fewest { (left, 0) } else { (fewest, stalled_steps + 1) };
             if left <= ROWS_PER_STEP || stalled_steps == STALLED_STEPS_MAX {
@@ -330,8 +338,9 @@ impl SchemaChanges {
         step: impl Fn(PartitionId) -> PreparationStep,
     ) -> Result<Vec<Vec<i64>>, CallError> {
         require_space(&self.router)?;
-        let (registry, mut calls, mut steps) =
-            (self.router.registry(), SystemCalls::new(&self.router), Vec::new());
+        let registry = self.router.registry();
+        let mut calls = SystemCalls::new(&self.router);
+        let mut steps = Vec::new();
         for partition in 0..self.router.ring().partitions() {
             let ticket = registry.tasks().put(hold.measure(step(partition)));
             steps
@@ -372,8 +381,8 @@ impl SchemaChanges {
         }
         // This delays calls at every failover, so skip hashing unchanged packs.
         for pack in catalog.packs.iter().filter(|pack| !before.packs.contains(pack)) {
-            let (ruleset, previous) =
-                (tollgate_rules::ruleset(pack), before.packs.iter().find(|known| known.name == pack.name));
+            let ruleset = tollgate_rules::ruleset(pack);
+            let previous = before.packs.iter().find(|known| known.name == pack.name);
             tollgate_rules::rollback_warnings(&catalog, &pack.name)
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
@@ -387,7 +396,8 @@ impl SchemaChanges {
             }
         }
         if before.packs != catalog.packs {
-            let (previous, now) = (CompiledCatalog::from(before.clone()).policies(), self.router.registry());
+            let previous = CompiledCatalog::from(before.clone()).policies();
+            let now = self.router.registry();
             change_warnings::find(&previous, now.policies())
                 .iter()
                 .for_each(|warning| tracing::warn!("{warning}"));
@@ -395,7 +405,8 @@ impl SchemaChanges {
         ddl::change_warnings(&before, &catalog).for_each(|warning| tracing::warn!("{warning}"));
         let is_declared = |name: &str| registry.declared().find(name).is_some();
         for table in catalog.tables.iter().filter(|table| !table.is_internal() && !is_declared(&table.name)) {
-            let (kind, name) = (table.kind_word(), &table.name);
+            let kind = table.kind_word();
+            let name = &table.name;
             tracing::info!("{kind} {name} exists in the database but is not declared in any startup schema");
         }
         Ok(before)
@@ -597,9 +608,10 @@ impl Backlog {
     /// step.
     fn after_step(&mut self, left: usize) {
         let gained = std::mem::replace(&mut self.left, left).saturating_sub(left);
-        self.step = match left > 0 && gained < self.step / 4 {
-            true => self.step.saturating_add(self.step / 8),
-            false => ROWS_PER_STEP.max(self.step - self.step / 16),
+        self.step = if left > 0 && gained < self.step / 4 {
+            self.step.saturating_add(self.step / 8)
+        } else {
+            ROWS_PER_STEP.max(self.step - self.step / 16)
         };
     }
 }
@@ -659,7 +671,9 @@ impl Task for StartupTask {
                 (stores, &self.ring),
                 clock::wall_us(),
             )?;
-            skipped.iter().for_each(|warning| tracing::warn!("{warning}"));
+            for warning in skipped.iter() {
+                tracing::warn!("{warning}");
+            }
             for pack in change.retained_packs() {
                 tracing::warn!(
                     "pack {pack} was not updated because this node's files are older than the deployed \
@@ -678,7 +692,8 @@ mod tests {
     #[test]
     fn steps_catch_up_at_any_write_rate() {
         for written in [0, 500, 50_000] {
-            let (mut backlog, mut left) = (Backlog::default(), 300_000_usize);
+            let mut backlog = Backlog::default();
+            let mut left = 300_000_usize;
             let has_caught_up = (0..5 * STALLED_STEPS_MAX).any(|_| {
                 assert!(backlog.step <= 2 * written + ROWS_PER_STEP);
                 left = (left + written).saturating_sub(backlog.step);
@@ -692,7 +707,9 @@ mod tests {
     #[test]
     fn single_stall_does_not_cause_long_step() {
         let mut backlog = Backlog::default();
-        [10_000, 9_700, 60_000].into_iter().for_each(|left| backlog.after_step(left));
+        for left in [10_000, 9_700, 60_000] {
+            backlog.after_step(left);
+        }
         assert!(backlog.step < 2 * ROWS_PER_STEP);
     }
 

@@ -98,7 +98,8 @@ mod tests {
         let wait = Arc::new(std::sync::Mutex::new(wait));
         let mut tasks = Vec::new();
         for _ in 0..limits::QUERIES_WAITING_MAX {
-            let (slots, wait) = (slots.clone(), wait.clone());
+            let slots = slots.clone();
+            let wait = wait.clone();
             tasks.push(tokio::spawn(slots.run(move || wait.lock().unwrap().recv().unwrap())));
         }
         while slots.taken.load(Ordering::Acquire) < limits::QUERIES_WAITING_MAX {
@@ -106,7 +107,9 @@ mod tests {
         }
         let refused = slots.clone().run(|| ()).await.unwrap_err();
         assert_eq!(refused, SlotError::Busy);
-        tasks.iter().for_each(|_| release.send(()).unwrap());
+        for _ in tasks.iter() {
+            release.send(()).unwrap();
+        }
         for task in tasks {
             assert_eq!(task.await.unwrap(), Ok(()));
         }

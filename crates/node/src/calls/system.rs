@@ -200,7 +200,8 @@ pub async fn call_each<C: SystemCall>(
     let mut calls = SystemCalls::new(router);
     let handles: Result<Vec<_>, _> =
         (0..router.ring().partitions()).map(|id| calls.add(Some(id), &call(id))).collect();
-    let (handles, mut results) = (handles?, calls.run().await?);
+    let handles = handles?;
+    let mut results = calls.run().await?;
     Ok(handles.into_iter().map(|handle| results.take(handle)).collect())
 }
 
@@ -270,7 +271,9 @@ impl CollectedReplies {
 impl ReplySink for ReplyCollector {
     fn send(&self, frames: Vec<u8>, failed: Vec<FailedCall>, _arrivals: &[Arrival]) {
         let mut collected = self.0.lock();
-        failed.into_iter().for_each(|(handle, failure)| collected.put(handle, Err(failure)));
+        for (handle, failure) in failed {
+            collected.put(handle, Err(failure));
+        }
         let mut rest = &frames[..];
         let mut sole_handle = None;
         while let Ok(Frame::Whole { body, rest: after }) = frame::split(rest) {

@@ -43,7 +43,9 @@ pub fn admit(router: &CallRouter, caller: &Caller, name: &str) -> Result<Admitte
 /// Appends a response frame for each failed call.
 #[inline]
 pub fn write_failures(out: &mut Vec<u8>, failed: Vec<FailedCall>) {
-    failed.into_iter().for_each(|(handle, failure)| write_failure(out, handle, &failure.into()));
+    for (handle, failure) in failed {
+        write_failure(out, handle, &failure.into());
+    }
 }
 
 /// Appends an error response frame.

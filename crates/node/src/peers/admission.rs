@@ -33,7 +33,8 @@ impl Admission {
     /// Starts the handshake thread, which exits when the result is dropped.
     pub(super) fn start() -> io::Result<Admission> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let (handshakes, (_stop, stopped)) = (runtime.handle().clone(), oneshot::channel());
+        let handshakes = runtime.handle().clone();
+        let (_stop, stopped) = oneshot::channel();
         std::thread::Builder::new()
             .name("handshakes".to_string())
             .spawn(move || runtime.block_on(stopped))?;
@@ -42,7 +43,9 @@ impl Admission {
 
     pub(super) fn admit(&mut self, address: IpAddr) -> Slot {
         self.arrivals += 1;
-        let (address, number, (evict, evicted)) = (network_of(address), self.arrivals, oneshot::channel());
+        let address = network_of(address);
+        let number = self.arrivals;
+        let (evict, evicted) = oneshot::channel();
         let mut slots = self.slots.lock();
         slots.entry(address).or_default().insert(number, evict);
         if slots.values().map(BTreeMap::len).sum::<usize>() > limits::PEER_HANDSHAKES_MAX {

@@ -212,8 +212,8 @@ impl Cluster {
     /// responds only to the requests it already has. Otherwise, a deposed leader could keep forwarding new
     /// requests until it is considered lost.
     pub async fn proxy(&self, client: Stream, leader: u64, upstream: Stream) -> io::Result<()> {
-        let ((mut from_client, mut to_client), (mut from_leader, mut to_leader)) =
-            (client.into_split(), upstream.into_split());
+        let (mut from_client, mut to_client) = client.into_split();
+        let (mut from_leader, mut to_leader) = upstream.into_split();
         let stopping =
             async { self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await.is_ok() };
         let has_successor = |state: &Leadership| {
@@ -308,7 +308,8 @@ impl Cluster {
         self: &Arc<Self>,
         (socket, slot): IncomingRelay,
     ) -> io::Result<(Stream, Service, ClientIdentity)> {
-        let (cluster, socket) = (self.clone(), tokio::net::TcpStream::from_std(socket)?);
+        let cluster = self.clone();
+        let socket = tokio::net::TcpStream::from_std(socket)?;
         slot.authenticate(async move {
             relay::accept(&cluster.connector, cluster.id.get().copied(), socket).await
         })
@@ -496,7 +497,8 @@ impl Cluster {
     /// form a quorum.
     pub fn agreed_config(&self) -> Option<String> {
         let proposal = self.data_config.proposal()?;
-        let (views, roster) = (self.replication.read(Consensus::view).members, self.roster.lock());
+        let views = self.replication.read(Consensus::view).members;
+        let roster = self.roster.lock();
         let voters = || views.iter().filter(|view| view.role.is_voter());
         let alive = || voters().filter(|view| view.is_alive);
         let agrees = |profile: &Profile| profile.config_checksum == self.own.config_checksum;
@@ -531,7 +533,9 @@ impl Cluster {
     /// by `tollgate cluster status`.
     pub fn warn(&self, subject: &'static str, text: Option<&str>) {
         if self.replication.change(|consensus| consensus.set_warning(subject, text)) {
-            text.into_iter().for_each(|text| tracing::error!("{text}"));
+            for text in text {
+                tracing::error!("{text}");
+            }
         }
     }
 

@@ -82,7 +82,8 @@ impl Cluster {
         // and keep serving.
         let mut notices = JoinSet::new();
         for (_, profile) in self.members().into_iter().skip(1) {
-            let (cluster, greeting) = (self.clone(), self.greeting(Purpose::Nothing));
+            let cluster = self.clone();
+            let greeting = self.greeting(Purpose::Nothing);
             notices
                 .spawn(async move { cluster.connector.connect(&profile.peers.to_string(), &greeting).await });
         }

@@ -117,7 +117,8 @@ impl Cluster {
         let Upstream { channel: id, crash_watch, .. } = upstream;
         let silence =
             Duration::from_millis(self.replication.read(|consensus| consensus.silence_ms(upstream.leader)));
-        let (since, mut barrier) = (clock::now(), None);
+        let since = clock::now();
+        let mut barrier = None;
         let close_reason = async {
             while !self.is_superseded(upstream) {
                 if barrier.is_some_and(|index| self.replication.receipts().position().index >= index) {
@@ -216,7 +217,9 @@ impl Cluster {
             Command::Fence(number) => {
                 // Queued calls keep their channel alive, so a dropped channel has no queued calls.
                 let channel = self.forwarding.channels.lock().get(&number).and_then(Weak::upgrade);
-                channel.iter().for_each(|channel| channel.close());
+                for channel in channel.iter() {
+                    channel.close();
+                }
                 barrier.await?;
                 link.send_json(&self.replication.receipts().position().index).await?;
             }
@@ -234,7 +237,8 @@ impl Cluster {
     }
 
     fn register(&self, channel: &Arc<Channel>) -> u64 {
-        let (mut channels, number) = (self.forwarding.channels.lock(), clock::entropy());
+        let mut channels = self.forwarding.channels.lock();
+        let number = clock::entropy();
         channels.retain(|_, channel| channel.strong_count() > 0);
         channels.insert(number, Arc::downgrade(channel));
         number

@@ -37,7 +37,8 @@ pub fn init_cluster(config: &Config) -> Result<()> {
         "{} already belongs to a cluster",
         directory.display()
     );
-    let (seeds, own) = (query_seeds(config)?, stored_lineage(config)?);
+    let seeds = query_seeds(config)?;
+    let own = stored_lineage(config)?;
     for seed in &seeds.members {
         let name = &seed.profile.name;
         let Some(own) = &own else {
@@ -71,7 +72,8 @@ pub fn init_cluster(config: &Config) -> Result<()> {
         epoch = known.saturating_add(1).max(clock::wall_us().try_into().unwrap_or(0));
     }
     // TOML integers are signed, so the ID has only 63 bits.
-    let (cluster, name) = (clock::entropy() >> 1 | 1, config.cluster.name.clone());
+    let cluster = clock::entropy() >> 1 | 1;
+    let name = config.cluster.name.clone();
     MemberIdentity { cluster, member: FOUNDER, name, cluster_start_ms: None, epoch }.write(directory)
 }
 
@@ -112,7 +114,9 @@ pub fn wait_for_cluster(
     stop: &StopSignal,
 ) -> Result<Option<usize>> {
     config.check_cluster()?;
-    let (directory, mut last_logged, mut name_attempts) = (&config.data_dir, None, 0);
+    let directory = &config.data_dir;
+    let mut last_logged = None;
+    let mut name_attempts = 0;
     if directory::awaits_init(config) {
         tracing::warn!("{}", directory::AWAITS_INIT);
     }
@@ -145,9 +149,10 @@ pub fn wait_for_cluster(
             }
             None if last_logged.as_ref() == Some(&responses) => {}
             None => {
-                let advice = match has_several_clusters {
-                    true => "the seeds belong to different clusters, so stop all but one cluster",
-                    false => "run `tollgate cluster init` on one node to create it",
+                let advice = if has_several_clusters {
+                    "the seeds belong to different clusters, so stop all but one cluster"
+                } else {
+                    "run `tollgate cluster init` on one node to create it"
                 };
                 tracing::info!("waiting for a cluster to join; {advice}{responses}");
                 last_logged = Some(responses);
@@ -175,7 +180,8 @@ fn join(config: &Config, registry: &Registry, seed: &Introduction) -> Result<()>
         directory::create(&config.data_dir)?;
     }
     directory::record_compiled_schemas(&config.data_dir, !registry.lacks_compiled_schemas())?;
-    let (name, cluster_start_ms) = (config.cluster.name.clone(), Some(seed.cluster_start_ms));
+    let name = config.cluster.name.clone();
+    let cluster_start_ms = Some(seed.cluster_start_ms);
     MemberIdentity { cluster: seed.cluster, member, name, cluster_start_ms, epoch: seed.epoch }
         .write(&config.data_dir)
 }

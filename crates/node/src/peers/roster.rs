@@ -116,7 +116,9 @@ mod tests {
     #[test]
     fn schema_timestamp_is_start_of_first_node_with_files() {
         let mut roster = Roster::default();
-        (1..=3).for_each(|member| start(&mut roster, member, 7, member as i64));
+        for member in 1..=3 {
+            start(&mut roster, member, 7, member as i64);
+        }
         assert_eq!(newest_given_ms(&roster), Some(1));
 
         // The second node has not heard of the first one's change.
@@ -144,9 +146,13 @@ mod tests {
     #[test]
     fn files_of_offline_node_become_newest_once_second_node_has_them() {
         let mut roster = Roster::default();
-        (1..=3).for_each(|member| start(&mut roster, member, 7, 1));
+        for member in 1..=3 {
+            start(&mut roster, member, 7, 1);
+        }
         let mut third_roster = roster.clone();
-        [1, 2].into_iter().for_each(|member| start(&mut roster, member, 8, 10));
+        for member in [1, 2] {
+            start(&mut roster, member, 8, 10);
+        }
         start(&mut third_roster, 3, 9, 30);
         roster.learn(third_roster.get(3).expect("the node's own profile").clone(), Vec::new());
         assert_eq!(newest_given_ms(&roster), Some(10), "the offline node's files may be outdated");

@@ -37,7 +37,9 @@ impl Network for SendQueues {
     }
 
     fn flush(&self) {
-        self.0.read().values().flatten().for_each(|queue| queue.flush());
+        for queue in self.0.read().values().flatten() {
+            queue.flush();
+        }
     }
 }
 
@@ -170,7 +172,8 @@ mod tests {
 
     #[test]
     fn small_frame_is_written_directly_and_write_error_ends_task() {
-        let (queue, (near, mut far)) = (SendQueue::default(), duplex(1_000));
+        let queue = SendQueue::default();
+        let (near, mut far) = duplex(1_000);
         send(&queue, frame(0, 1));
         let mut task = pin!(queue.serve(Box::new(near)));
         assert!(poll_once(task.as_mut()).is_pending());
@@ -189,7 +192,8 @@ mod tests {
     async fn concurrent_frames_arrive_intact_and_in_order() {
         const FRAMES_PER_THREAD: u64 = 300;
         for buffer_bytes in [1, 70, 500, 1 << 20] {
-            let (queue, (near, mut far)) = (Arc::new(SendQueue::default()), duplex(buffer_bytes));
+            let queue = Arc::new(SendQueue::default());
+            let (near, mut far) = duplex(buffer_bytes);
             let served = queue.clone();
             tokio::spawn(async move { served.serve(Box::new(near)).await });
             while queue.frames.lock().is_none() {

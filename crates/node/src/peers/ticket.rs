@@ -83,9 +83,10 @@ impl Ticket {
 
     /// Returns the failure to report when no further attempt is made.
     pub fn give_up(&self, reason: impl ToString) -> Failure {
-        match self.has_committed() {
-            true => response_lost(),
-            false => Failure::new(FailureKind::Unavailable, reason.to_string()),
+        if self.has_committed() {
+            response_lost()
+        } else {
+            Failure::new(FailureKind::Unavailable, reason.to_string())
         }
     }
 

@@ -82,9 +82,11 @@ impl Transfers {
     }
 
     async fn send_range(&self, file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Link) -> Result<()> {
-        let (started, Range { start: from, end }) = (clock::now(), range);
+        let started = clock::now();
+        let Range { start: from, end } = range;
         for offset in (from..end).step_by(CHUNK_BYTES as usize) {
-            let (file, bytes) = (file.clone(), CHUNK_BYTES.min(end - offset) as usize);
+            let file = file.clone();
+            let bytes = CHUNK_BYTES.min(end - offset) as usize;
             let read = move || {
                 let mut message = Vec::new();
                 link::put_message(&mut message, |out| out.resize(out.len() + bytes, 0));
@@ -117,7 +119,8 @@ impl Transfers {
         // Files with the same name on different members hold the same rows but different bytes, so resume
         // only from the same member.
         let name = format!("{name}.{}{PART_SUFFIX}", offer.member);
-        let (snapshots, path) = (self.snapshots.clone(), self.snapshots.path.join(&name));
+        let snapshots = self.snapshots.clone();
+        let path = self.snapshots.path.join(&name);
         let (file, offset) =
             spawn_blocking(move || open_part(&snapshots, &name, in_use.as_deref())).await??;
         tracing::info!(partition, bytes, from = offset, "fetching a snapshot");
@@ -164,7 +167,8 @@ impl Transfers {
     ) -> Result<bool> {
         let path = self.snapshots.tier.files.path(partition.into(), file.id);
         let verify = || {
-            let (disk, path) = (self.snapshots.disk.clone(), path.clone());
+            let disk = self.snapshots.disk.clone();
+            let path = path.clone();
             // An earlier process may have written the file without syncing it.
             spawn_blocking(move || {
                 disk_tier::verify_file(&*disk, &path, file).and_then(|()| disk.open(&path)?.sync())
@@ -174,7 +178,8 @@ impl Transfers {
             return Ok(false);
         }
         // A name identifies its content, so a partial or corrupt copy can be overwritten in place.
-        let (tier, target) = (self.snapshots.tier.clone(), path.clone());
+        let tier = self.snapshots.tier.clone();
+        let target = path.clone();
         let open = move || {
             tier.require_disk_space()?;
             // Creating an existing file would truncate it, and the current tree may be using it.
@@ -219,8 +224,8 @@ impl Transfers {
 async fn receive_range(file: Arc<dyn DiskFile>, range: Range<u64>, link: &mut Link) -> Result<()> {
     let mut offset = range.start;
     while offset < range.end {
-        let (file, chunk) =
-            (file.clone(), timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??);
+        let file = file.clone();
+        let chunk = timeout(RECEIVE_TIMEOUT, link.receive(CHUNK_BYTES as usize)).await??;
         let end = offset + chunk.len() as u64;
         // A single large sync at the end would stall WAL writes.
         spawn_blocking(move || file.write_at(offset, &chunk).and_then(|()| file.sync())).await??;

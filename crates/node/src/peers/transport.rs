@@ -152,7 +152,8 @@ impl PeersThread {
 
 impl Transport {
     async fn tick(self: Arc<Self>) {
-        let (replication, mut due) = (&self.cluster.replication, clock::now());
+        let replication = &self.cluster.replication;
+        let mut due = clock::now();
         loop {
             let leader = replication.leadership().remote_leader;
             let ticks = replication.change(|consensus| {
@@ -253,7 +254,8 @@ impl Transport {
                 sleep(REDIAL_AFTER).await;
                 continue;
             };
-            let (transport, slot) = (self.clone(), admission.admit(from.ip()));
+            let transport = self.clone();
+            let slot = admission.admit(from.ip());
             tokio::spawn(async move {
                 let ended = transport.serve(stream, slot).await;
                 tracing::debug!(%from, ?ended, "incoming peer connection closed");
@@ -374,8 +376,9 @@ impl Transport {
     }
 
     async fn run_maintenance(self: Arc<Self>) {
-        let (mut written, mut absent_passes, mut passes_as_outsider) =
-            (Roster::default(), BTreeMap::new(), 0_u64);
+        let mut written = Roster::default();
+        let mut absent_passes = BTreeMap::new();
+        let mut passes_as_outsider = 0_u64;
         loop {
             let nodes = self.cluster.replication.read(Consensus::view).members;
             self.prune_absent_nodes(&nodes, &mut absent_passes);
@@ -389,7 +392,8 @@ impl Transport {
             *self.retention.write() = self.cluster.retention();
             let roster = self.cluster.roster.lock().clone();
             if roster != written || self.cluster.id.get().is_none() {
-                let (transport, changed_roster) = (self.clone(), (roster != written).then(|| roster.clone()));
+                let transport = self.clone();
+                let changed_roster = (roster != written).then(|| roster.clone());
                 match tokio::task::spawn_blocking(move || transport.sync_data_directory(changed_roster)).await
                 {
                     Ok(Err(error)) => {

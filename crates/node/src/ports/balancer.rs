@@ -57,10 +57,12 @@ mod tests {
         for short_per_long in 0..8 {
             let balancer = Balancer::new(&vec![Handle::current(); 4], 5);
             let connect = |_| {
-                (0..short_per_long).for_each(|_| drop(balancer.assign()));
+                for _ in 0..short_per_long {
+                    drop(balancer.assign());
+                }
                 balancer.assign()
             };
-            let long = Vec::from_iter((0..12).map(connect));
+            let long: Vec<_> = (0..12).map(connect).collect();
             for runtime in &balancer.runtimes {
                 assert_eq!(long.iter().filter(|assigned| Arc::ptr_eq(&assigned.0, runtime)).count(), 3);
             }

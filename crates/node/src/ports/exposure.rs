@@ -31,7 +31,8 @@ pub(crate) fn may_disable_auth(config: &Config) -> bool {
 /// Describes each security measure that an exposed node lacks. `has_users` covers both configured and stored
 /// users.
 fn gaps(config: &Config, has_users: bool) -> Vec<&'static str> {
-    let (cluster, is_exposed) = (&config.cluster, !exposed_ports(config).is_empty());
+    let cluster = &config.cluster;
+    let is_exposed = !exposed_ports(config).is_empty();
     let gaps = [
         (
             is_exposed && !has_users,

@@ -54,8 +54,9 @@ impl Listeners {
     }
 
     pub fn addresses(&self) -> Result<Addresses> {
-        let (volt, http, kafka) =
-            (self.volt.local_addr()?, self.http.local_addr()?, self.kafka.local_addr()?);
+        let volt = self.volt.local_addr()?;
+        let http = self.http.local_addr()?;
+        let kafka = self.kafka.local_addr()?;
         Ok(Addresses { volt, http, kafka, postgres: self.postgres.local_addr()? })
     }
 

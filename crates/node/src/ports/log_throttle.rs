@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn logs_once_per_interval_with_suppressed_count() {
-        let (log, interval_us) = (ThrottledLog::default(), limits::NOTICE_EVERY_MS * 1000);
+        let log = ThrottledLog::default();
+        let interval_us = limits::NOTICE_EVERY_MS * 1000;
         assert_eq!([0, 1, interval_us - 1].map(|now| log.try_acquire(now)), [Some(0), None, None]);
         assert_eq!([interval_us, interval_us + 1].map(|now| log.try_acquire(now)), [Some(2), None]);
         assert_eq!(log.try_acquire(9 * interval_us), Some(1));

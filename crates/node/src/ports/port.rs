@@ -85,7 +85,8 @@ impl Ports {
                 ..port
             })
         };
-        let (volt, http) = (port("volt", slot_limits, false), port("http", http_limits, false));
+        let volt = port("volt", slot_limits, false);
+        let http = port("http", http_limits, false);
         Ports {
             volt,
             http,
@@ -176,7 +177,8 @@ impl Port {
         on_tls_failure: TlsFailureHook,
     ) -> Port {
         let reject_permits = Arc::new(Semaphore::new(limits::REJECTING_CONNECTIONS_MAX));
-        let (slots, refused) = (Mutex::new(SlotTable::new(slot_limits)), Default::default());
+        let slots = Mutex::new(SlotTable::new(slot_limits));
+        let refused = Default::default();
         Port {
             protocol,
             slots,
@@ -244,8 +246,10 @@ impl Port {
                 }
                 continue;
             };
-            let (port, activity) = (self.clone(), slot.activity.clone());
-            let (serve, no_tls) = (serve.clone(), reject_messages.no_tls.clone());
+            let port = self.clone();
+            let activity = slot.activity.clone();
+            let serve = serve.clone();
+            let no_tls = reject_messages.no_tls.clone();
             // Move the socket to the I/O driver of the thread that serves it.
             let socket = socket.into_std();
             self.spawn(balancer.assign(), peer, &activity, async move {
@@ -254,9 +258,10 @@ impl Port {
                     port.admits_simulators && local_socket::is_own_connection(peer, socket.local_addr()?);
                 socket.set_nodelay(true)?;
                 socket2::SockRef::from(&socket).set_keepalive(true)?;
-                let stream = match port.starts_in_plaintext {
-                    true => Stream::Plain(socket),
-                    false => port.tls_handshake(socket, peer, no_tls).await?,
+                let stream = if port.starts_in_plaintext {
+                    Stream::Plain(socket)
+                } else {
+                    port.tls_handshake(socket, peer, no_tls).await?
                 };
                 let user = if is_simulator { Some(client::SIMULATORS.into()) } else { stream.peer_name() };
                 let identity = ClientIdentity { address: peer, user, user_id: None };
@@ -379,7 +384,8 @@ impl Port {
         let refused = &self.refused[reason as usize];
         refused.count.fetch_add(1, Ordering::Relaxed);
         if let Some(suppressed) = refused.log.try_acquire(self.now_us()) {
-            let (protocol, text) = (self.protocol, reason.text());
+            let protocol = self.protocol;
+            let text = reason.text();
             tracing::warn!(protocol, %peer, detail, left_out = suppressed, "connection {text}");
         }
     }

@@ -145,7 +145,8 @@ impl SlotTable {
 
     /// Grants a slot to a new connection, evicting another connection if necessary.
     pub(crate) fn acquire(&mut self, peer: SocketAddr, now_us: u64) -> Result<SlotGrant, Reason> {
-        let (limits, address) = (self.limits, address_of(peer));
+        let limits = self.limits;
+        let address = address_of(peer);
         let address_pool = address.map(Pool::Address);
         let mut pools: Vec<Pool> = [Some(Pool::Ordinary), address_pool].into_iter().flatten().collect();
         let mut evicted = None;
@@ -166,7 +167,8 @@ impl SlotTable {
             }
         }
         self.last_id += 1;
-        let (id, activity) = (self.last_id, Arc::<Activity>::default());
+        let id = self.last_id;
+        let activity = Arc::<Activity>::default();
         let is_reserved = pools == [Pool::Operators];
         let rank = (Stage::Arriving, now_us, id);
         for pool in &pools {
@@ -275,7 +277,9 @@ mod tests {
     fn callers_are_evicted_only_after_idle_threshold() {
         let mut fixture = Fixture::new(2, 2);
         let callers = ["10.0.0.1:1", "10.0.0.2:2"].map(|peer| fixture.grant(peer));
-        callers.iter().for_each(|caller| fixture.call(caller));
+        for caller in callers.iter() {
+            fixture.call(caller);
+        }
         assert_eq!(fixture.connect("10.0.0.3:3").0.err(), Some(Reason::Full));
         fixture.now_us += IDLE_US;
         fixture.call(&callers[0]);
@@ -302,9 +306,13 @@ mod tests {
         fixture.call(&third.expect("a slot"));
         assert_eq!(fixture.connect("10.0.0.1:5").0.err(), Some(Reason::Address));
         fixture.grant("10.0.0.2:6");
-        ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter().for_each(|peer| drop(fixture.grant(peer)));
+        for peer in ["[2001:db8::1]:7", "[2001:db8::2]:8"].iter() {
+            drop(fixture.grant(peer));
+        }
         assert_eq!(fixture.connect("[2001:db8::3]:9").1, Some(7), "a /64 is one address");
-        ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter().for_each(|peer| drop(fixture.grant(peer)));
+        for peer in ["127.0.0.1:10", "127.0.0.1:11", "127.0.0.1:12"].iter() {
+            drop(fixture.grant(peer));
+        }
     }
 
     #[test]
@@ -313,7 +321,9 @@ mod tests {
         let caller = fixture.grant("10.0.0.1:1");
         fixture.call(&caller);
         let operators = ["127.0.0.1:2", "[::1]:3"].map(|peer| fixture.grant(peer));
-        operators.iter().for_each(|operator| fixture.call(operator));
+        for operator in operators.iter() {
+            fixture.call(operator);
+        }
         assert!(operators.iter().all(|operator| operator.is_reserved) && !caller.is_reserved);
         assert_eq!(fixture.connect("127.0.0.1:4").1, Some(2), "the operator idle for longest is evicted");
         assert_eq!(fixture.connect("10.0.0.2:5").0.err(), Some(Reason::Full));

@@ -33,7 +33,8 @@ pub struct Backpressure {
 impl Default for Backpressure {
     fn default() -> Backpressure {
         let (has_woken, snapshot_thread, stalled_us, stalled_until_us) = Default::default();
-        let (wake_bytes, stall_bytes) = (u64::MAX.into(), u64::MAX.into());
+        let wake_bytes = u64::MAX.into();
+        let stall_bytes = u64::MAX.into();
         Backpressure { wake_bytes, stall_bytes, has_woken, snapshot_thread, stalled_us, stalled_until_us }
     }
 }

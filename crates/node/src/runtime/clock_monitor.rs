@@ -74,7 +74,8 @@ impl ClockMonitor {
             Some(Saved { boot_id, guard }) if boot_id.is_some() && boot_id == process::boot_id() => guard,
             saved => ClockGuard::after_boot(saved.map(|saved| saved.guard), data_us, clock::exact_reading()),
         };
-        let (data_dir, status) = (data_dir.to_path_buf(), Mutex::default());
+        let data_dir = data_dir.to_path_buf();
+        let status = Mutex::default();
         let monitor = ClockMonitor { data_dir, guard: guard.into(), status, saved: guard.into() };
         monitor.observe(data_us);
         monitor.save();

@@ -60,8 +60,8 @@ impl MemberIdentity {
         if !is_database(directory) {
             create(directory)?;
         }
-        let (temporary, path) =
-            (directory.join(format!("member-{}", self.member)), directory.join(MEMBER_IDENTITY));
+        let temporary = directory.join(format!("member-{}", self.member));
+        let path = directory.join(MEMBER_IDENTITY);
         write(directory, &temporary, &toml::to_string(self)?)?;
         let linked = fs::hard_link(&temporary, &path);
         fs::remove_file(&temporary)?;
@@ -143,7 +143,8 @@ const COPY_MARKER: &str = "birth";
 fn ensure_not_copy(directory: &Path) -> Result<()> {
     let path = directory.join(COPY_MARKER);
     let is_original = || {
-        let (recorded, actual) = (fs::read(&path)?, creation_time(&File::open(&path)?)?);
+        let recorded = fs::read(&path)?;
+        let actual = creation_time(&File::open(&path)?)?;
         // The OS may report creation times at one startup and not at another.
         io::Result::Ok(recorded == actual || recorded.is_empty() || actual.is_empty())
     };
@@ -162,7 +163,8 @@ fn ensure_not_copy(directory: &Path) -> Result<()> {
 /// Recreates the copy marker. This ensures that restoring an older copy replaces the marker, even with a tool
 /// that skips unchanged files.
 pub(crate) fn refresh_copy_marker(directory: &Path) -> Result<()> {
-    let (temporary, path) = (directory.join(COPY_MARKER).with_extension("tmp"), directory.join(COPY_MARKER));
+    let temporary = directory.join(COPY_MARKER).with_extension("tmp");
+    let path = directory.join(COPY_MARKER);
     let renew = || {
         let mut file = File::create(&temporary)?;
         file.write_all(&creation_time(&file)?)?;
@@ -405,7 +407,8 @@ pub(crate) fn has_served(directory: &Path) -> bool {
 /// Checks that a member's directory is used only by that member. Two nodes sharing one vote could elect two
 /// leaders.
 fn check_member(config: &Config, member: Option<&MemberIdentity>, is_new: bool) -> Result<()> {
-    let (path, name) = (config.data_dir.display(), &config.cluster.name);
+    let path = config.data_dir.display();
+    let name = &config.cluster.name;
     let superseded = config.data_dir.join(SUPERSEDED);
     if superseded.try_exists()? {
         return Err(superseded_error(&config.data_dir, &fs::read_to_string(superseded).unwrap_or_default()));

@@ -141,7 +141,8 @@ pub(crate) fn check_schema_change(
     }
     let (reply, sizes) = crossbeam::channel::unbounded();
     for id in 0..executors.partitions() {
-        let (reply, next) = (reply.clone(), next.clone());
+        let reply = reply.clone();
+        let next = next.clone();
         executors.visit(id, move |it: &mut Partition| _ = reply.send(it.store().bytes_to_load(&next)))?;
     }
     drop(reply);
@@ -162,10 +163,14 @@ impl DiskTier {
         let limit = usage::memory_max(usage::usage(directory), memory_limit_bytes);
         let files = DataFiles::new(Arc::new(RealDisk), directory.into(), clock::entropy());
         let limits = Arc::new(CompactionLimits::default());
-        let (shared, directory) = (limits.clone(), directory.to_owned());
-        let check = move || match shared.is_stopping.load(Relaxed) {
-            true => Err(io::Error::other("the node is shutting down")),
-            false => require_free(&directory, shared.floor_bytes()),
+        let shared = limits.clone();
+        let directory = directory.to_owned();
+        let check = move || {
+            if shared.is_stopping.load(Relaxed) {
+                Err(io::Error::other("the node is shutting down"))
+            } else {
+                require_free(&directory, shared.floor_bytes())
+            }
         };
         let engine = LsmEngine::new(files.clone(), limit / BLOCK_CACHE_DIVISOR, check);
         Arc::new(DiskTier { limits, ..DiskTier::new(files, Box::new(engine), limit) })
@@ -224,7 +229,8 @@ impl DiskTier {
         rows: &ReadSnapshot,
         throttle: &mut WriteThrottle<'_>,
     ) -> Result<Option<Flush>> {
-        let (catalog, selection) = (rows.catalog(), self.selection.lock().clone());
+        let catalog = rows.catalog();
+        let selection = self.selection.lock().clone();
         let (mut tables, bytes_min) = selection.unwrap_or_else(|| {
             (tiered_tables(catalog, &CompiledCatalog::from(catalog.clone()).policies()), 0)
         });
@@ -352,7 +358,8 @@ impl DiskTier {
 
     /// Returns the statistics, except for those about memory pressure, which the snapshot thread adds.
     pub fn stats(&self) -> DiskTierStats {
-        let (cache, counters) = (self.cache.stats(), &self.files.counters);
+        let cache = self.cache.stats();
+        let counters = &self.files.counters;
         let sizes: Vec<_> = self.trees().values().map(|tree| tree.size()).collect();
         DiskTierStats {
             bytes: sizes.iter().map(|size| size.bytes).sum(),

@@ -61,7 +61,8 @@ pub fn start(
     log: Box<dyn ReplicatedLog + Send>,
     context: ExecutorContext,
 ) -> Result<Vec<JoinHandle<()>>> {
-    let (executors, net_core) = (context.executors.clone(), context.net_core);
+    let executors = context.executors.clone();
+    let net_core = context.net_core;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     // With more jobs than cores, they would preempt each other while they hold their partitions.
     let active_max = executors.count().min(cores.max(2));
@@ -87,7 +88,8 @@ pub fn start(
         })?);
     }
     for _ in 0..limits::READ_AHEAD_THREADS {
-        let (executors, parked) = (executors.clone(), parked.clone());
+        let executors = executors.clone();
+        let parked = parked.clone();
         handles.push(spawn("read-ahead", move || {
             for mut call in parked {
                 call.load();
@@ -123,7 +125,8 @@ impl Executors {
 
     /// Runs jobs until none is available or `jobs_max` have run.
     fn run_jobs(&self, guard: SchedulerGuard<'_>, takes: Takes, jobs_max: usize) {
-        let (mut next, mut jobs) = (self.step(guard, None, takes), 0);
+        let mut next = self.step(guard, None, takes);
+        let mut jobs = 0;
         while let Some(mut lease) = next {
             guarded("executor", || lease.1.run(clock::wall_us()));
             jobs += 1;
@@ -149,7 +152,8 @@ impl Executors {
     }
 
     fn run_ticker(&self) {
-        let (mailbox, tick) = (self.mailbox(), Duration::from_millis(limits::EXECUTOR_TICK_MS));
+        let mailbox = self.mailbox();
+        let tick = Duration::from_millis(limits::EXECUTOR_TICK_MS);
         mailbox.ticker.get_or_init(std::thread::current);
         let mut last_tick = clock::now();
         mailbox.wake(RunOn::Owner);
@@ -195,9 +199,11 @@ pub(super) fn maintain(context: &ExecutorContext, partition: &mut Partition, mea
 pub(super) fn spawn_if_long(context: &Arc<ExecutorContext>, job: Box<Job>) -> Option<Box<Job>> {
     let Some(procedure) = job.long_call().map(|call| call.procedure) else { return Some(job) };
     context.watchdog.watch(job.running());
-    let (context, (sender, receiver)) = (context.clone(), crossbeam::channel::bounded::<Box<Job>>(1));
+    let context = context.clone();
+    let (sender, receiver) = crossbeam::channel::bounded::<Box<Job>>(1);
     let thread = spawn("long call", move || {
-        let (mut job, started) = (receiver.recv()?, clock::now());
+        let mut job = receiver.recv()?;
+        let started = clock::now();
         job.run(clock::wall_us())?;
         let is_short = started.elapsed() <= Duration::from_millis(limits::SHORT_PROCEDURE_MAX_MS);
         context.short_procedures.record(procedure, is_short);

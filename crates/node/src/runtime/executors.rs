@@ -58,7 +58,8 @@ pub struct ExecutorStopped;
 impl Executors {
     /// Creates the handle for `count` executors. Requests wait until the executors are started.
     pub fn new(count: usize, partitions: PartitionId) -> Executors {
-        let (mailbox, (scheduler, is_tiered, queue_depth, heartbeat)) = (Mailbox::new(), Default::default());
+        let mailbox = Mailbox::new();
+        let (scheduler, is_tiered, queue_depth, heartbeat) = Default::default();
         Executors(Arc::new(Shared {
             mailbox,
             scheduler,

@@ -28,7 +28,8 @@ pub async fn keep_current(data_dir: PathBuf, replication: Replication) {
     let mut recorded = 0;
     loop {
         tokio::time::sleep(RECORD_INTERVAL).await;
-        let (data_dir, index) = (data_dir.clone(), committed_index(&replication));
+        let data_dir = data_dir.clone();
+        let index = committed_index(&replication);
         if index > std::mem::replace(&mut recorded, index) {
             // A failure only weakens the check, and the log itself reports a failing disk.
             drop(tokio::task::spawn_blocking(move || record(&data_dir, index)).await);

@@ -95,9 +95,12 @@ fn recv_without_yield(requests: &Receiver<Request>) -> Result<Request, RecvError
 /// requests, which all need a sync and therefore end the delay.
 fn fill_batch(batch: &mut LogBatch, requests: &Receiver<Request>, commit_delay: Duration) -> Vec<Request> {
     let deadline = clock::now() + commit_delay;
-    let receive = |may_wait: bool| match may_wait && !commit_delay.is_zero() {
-        true => requests.recv_deadline(deadline).ok(),
-        false => requests.try_recv().ok(),
+    let receive = |may_wait: bool| {
+        if may_wait && !commit_delay.is_zero() {
+            requests.recv_deadline(deadline).ok()
+        } else {
+            requests.try_recv().ok()
+        }
     };
     let mut waiting = Vec::new();
     let mut bytes = batch.data_bytes();
@@ -171,7 +174,8 @@ mod tests {
     /// With async durability, only an acknowledged sync guarantees that appends survive a power failure.
     #[test]
     fn sync_request_makes_earlier_appends_durable() {
-        let (disk, path) = (FaultyDisk::new(1), Path::new("/log"));
+        let disk = FaultyDisk::new(1);
+        let path = Path::new("/log");
         let config =
             LogConfig { durability: log::Durability::Async, spares_at_open: 0, ..LogConfig::default() };
         let opened = log::open(Arc::new(disk.clone()), path, config.clone()).expect("an empty log");
@@ -228,7 +232,8 @@ mod tests {
     #[test]
     fn async_sync_deadline_starts_at_first_append() {
         let interval = Some(Duration::from_millis(200));
-        let (mut schedule, start) = (SyncSchedule { interval, deadline: None }, clock::now());
+        let mut schedule = SyncSchedule { interval, deadline: None };
+        let start = clock::now();
         assert!(!schedule.is_due(start + Duration::from_secs(9)), "nothing was appended");
         schedule.appended(start);
         schedule.appended(start + Duration::from_millis(150));
@@ -245,7 +250,8 @@ mod tests {
 
     #[test]
     fn synced_appends_need_no_further_sync() {
-        let (mut schedule, start) = (SyncSchedule { interval: None, deadline: None }, clock::now());
+        let mut schedule = SyncSchedule { interval: None, deadline: None };
+        let start = clock::now();
         schedule.appended(start);
         assert_eq!(schedule.deadline, None);
     }

@@ -215,7 +215,9 @@ mod tests {
                 && finished.recv_timeout(Duration::from_secs(60)).is_ok()
         };
         std::thread::scope(|scope| {
-            (0..3).for_each(|number| drop(scope.spawn(move || execute(number > 0))));
+            for number in 0..3 {
+                drop(scope.spawn(move || execute(number > 0)));
+            }
             let produce = |run_on| scope.spawn(move || (0..2000).all(|_| round_trip(run_on)));
             let results = [RunOn::Owner, RunOn::NetThread].map(produce).map(|it| it.join().unwrap());
             mailbox.close();

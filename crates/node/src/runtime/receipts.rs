@@ -35,7 +35,8 @@ impl Receipts {
     /// Starts collecting after the entry at `index`. The random `seed` determines the first request ID, which
     /// avoids collisions with other processes.
     pub(super) fn new(index: u64, seed: u64) -> Receipts {
-        let (position, in_flight) = (Position { term: 0, index }, FxHashMap::default());
+        let position = Position { term: 0, index };
+        let in_flight = FxHashMap::default();
         Receipts(Arc::new(Mutex::new(State { position, last_request: seed >> 2, in_flight })))
     }
 
@@ -55,7 +56,9 @@ impl Receipts {
     pub(super) fn observe(&self, entry: &CommittedEntry) {
         let State { position, in_flight, .. } = &mut *self.0.lock();
         if entry.position.index > position.index + 1 {
-            in_flight.values_mut().for_each(|collected| collected.has_gap = true);
+            for collected in in_flight.values_mut() {
+                collected.has_gap = true;
+            }
         }
         *position = entry.position;
         if in_flight.is_empty() {

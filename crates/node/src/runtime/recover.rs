@@ -72,7 +72,8 @@ impl Recovery<'_> {
             let threads: Vec<_> = work.map(|(id, blocks)| scope.spawn(move || recover(id, blocks))).collect();
             threads.into_iter().map(|t| t.join().expect("a recovery thread panicked")).collect()
         });
-        let (mut partitions, mut report) = (Vec::new(), ReplayReport::default());
+        let mut partitions = Vec::new();
+        let mut report = ReplayReport::default();
         let mut bases: Vec<Option<SnapshotMeta>> = Vec::new();
         for (id, result) in results.into_iter().enumerate() {
             let (partition, base, partition_report) =
@@ -121,7 +122,8 @@ impl Recovery<'_> {
         self.progress.add_total(report.log_bytes);
         let position = |index| Position { index, term: log.term_of(index).expect("the log has the entry") };
         let budget = self.snapshots.tier.memory_limit_bytes / 4 / u64::from(self.partitions);
-        let (mut unchecked_bytes, mut resident_bytes) = (0, 0);
+        let mut unchecked_bytes = 0;
+        let mut resident_bytes = 0;
         for (index, data) in blocks.iter().take_while(|&&(index, _)| index <= through_index) {
             DiskError::catch(|| partition.apply(position(*index), Some(data)))??;
             self.progress.add_applied(data.len() as u64);

@@ -19,7 +19,8 @@ pub struct RecoveryProgress {
 
 impl Default for RecoveryProgress {
     fn default() -> RecoveryProgress {
-        let (total_bytes, applied_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
+        let total_bytes = AtomicU64::new(0);
+        let applied_bytes = AtomicU64::new(0);
         RecoveryProgress { started: clock::now(), total_bytes, applied_bytes }
     }
 }

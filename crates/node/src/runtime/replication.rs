@@ -150,7 +150,9 @@ impl Replication {
     /// Dispatches the pending actions. Returns the thread to wake if the executors received notifications.
     fn dispatch(&self, consensus: &Consensus, actions: &mut Actions) -> Option<RunOn> {
         let Inner { member, executors, network, offers, .. } = &*self.0;
-        actions.frames.drain(..).for_each(|(to, frame)| network.queue(to, frame));
+        for (to, frame) in actions.frames.drain(..) {
+            network.queue(to, frame);
+        }
         if let Some(offer) = actions.fetch.take() {
             // The receiver is dropped during shutdown.
             let _ = offers.send(offer);
@@ -178,8 +180,8 @@ impl Replication {
                 None => RunOn::Owner,
             }
         });
-        let (leader_epoch, other) =
-            (consensus.leader_epoch(), consensus.leader().filter(|leader| leader != member));
+        let leader_epoch = consensus.leader_epoch();
+        let other = consensus.leader().filter(|leader| leader != member);
         let current = self.leadership();
         if (current.leader_epoch, current.remote_leader) != (leader_epoch, other) {
             self.publish(|current| {
@@ -286,7 +288,8 @@ pub(super) mod tests {
             election_timeout_ms: 500,
             seed: 1,
         };
-        let (consensus, offers) = (Consensus::new(single_node, group).unwrap(), mpsc::unbounded_channel().0);
+        let consensus = Consensus::new(single_node, group).unwrap();
+        let offers = mpsc::unbounded_channel().0;
         (Replication::new(FOUNDER, consensus, log, executors.clone(), Arc::new(NoNetwork), offers), executors)
     }
 }

@@ -121,7 +121,9 @@ impl Scheduler {
             self.finish(job);
         }
         for _ in 0..mailbox.inputs.len() {
-            mailbox.inputs.pop().into_iter().for_each(|input| self.handle_input(input));
+            for input in mailbox.inputs.pop() {
+                self.handle_input(input);
+            }
         }
         if self.permits_to_release > 0 && !self.is_overloaded() {
             mailbox.permits.add_permits(std::mem::take(&mut self.permits_to_release));
@@ -131,7 +133,8 @@ impl Scheduler {
         // The thread of a quick job will be back soon, so rounds and waiting calls can be left to it.
         let is_quick = |it: &&Running| it.is_small && now_us < it.started_us + limits::BATCHING_DELAY_US;
         let running = self.running.iter().flatten();
-        let (quick, running) = (running.clone().filter(is_quick).count(), running.count());
+        let quick = running.clone().filter(is_quick).count();
+        let running = running.count();
         self.flush(quick > 0 || running > 0 && !self.engine.has_open_replies(), now_us);
         let shared = &self.context.executors.0;
         shared.is_tiered.store(self.engine.is_tiered(), Relaxed);
@@ -193,7 +196,8 @@ impl Scheduler {
             Input::PublishStats(done) => {
                 self.context.board.publish_counters(&self.engine.counters);
                 for id in self.engine.all_partitions().difference(self.engine.long_partitions()).iter() {
-                    let (board, done) = (self.context.board.clone(), done.clone());
+                    let board = self.context.board.clone();
+                    let done = done.clone();
                     let visit = Visit::once(id, move |partition| {
                         board.publish(partition, true);
                         drop(done);
@@ -302,7 +306,8 @@ impl Scheduler {
         let visits_max = if self.stopping { 0 } else { 1 + usize::from(measures_memory) };
         for (token, id) in self.maintenance.iter().zip(0..) {
             if Arc::strong_count(token) <= visits_max {
-                let (context, token) = (self.context.clone(), token.clone());
+                let context = self.context.clone();
+                let token = token.clone();
                 let permit = permit.clone();
                 let visit = Visit::once(id, move |partition| {
                     if let Some(_expiring) = permit.upgrade() {

@@ -70,7 +70,9 @@ impl SnapshotDirectory {
         let mut below = u64::MAX;
         loop {
             let newest = snapshot::open_latest(&*self.disk, &self.path, u32::from(partition), below)?;
-            newest.invalid.iter().for_each(|invalid| skip(invalid));
+            for invalid in newest.invalid.iter() {
+                skip(invalid);
+            }
             let Some(snapshot) = newest.snapshot else { return Ok(None) };
             let catalog = self.catalog_of(&snapshot)?;
             match self.verify_new_files(&snapshot.head).and_then(|()| self.load(&snapshot, catalog)) {
@@ -288,7 +290,9 @@ impl SnapshotFiles {
     pub fn report(&self, consensus: &mut Consensus) {
         // `None` sorts first, so nothing is reported unless every partition has a snapshot.
         let newest_index = self.retained.iter().map(|(retained, _)| retained.newest_index()).min().flatten();
-        newest_index.into_iter().for_each(|index| consensus.record_snapshots(index, self.cut_index()));
+        for index in newest_index {
+            consensus.record_snapshots(index, self.cut_index());
+        }
     }
 
     /// Returns the index of the oldest retained snapshot, up to which the WAL can be truncated. Returns

@@ -211,7 +211,9 @@ impl Snapshots {
     }
 
     fn run(&mut self, requests: &Receiver<Request>) {
-        let (mut spare, mut next_scrub, mut scrub_failures) = (None, clock::now(), 0);
+        let mut spare = None;
+        let mut next_scrub = clock::now();
+        let mut scrub_failures = 0;
         self.balance_memory();
         loop {
             let before_bytes = self.appended_bytes();
@@ -288,7 +290,8 @@ impl Snapshots {
         let appended_bytes = self.appended_bytes();
         self.balance_memory();
         let tier = self.files.directory.tier.clone();
-        let (before, replaced_bytes) = (tier.stats(), tier.replaced_bytes());
+        let before = tier.stats();
+        let replaced_bytes = tier.replaced_bytes();
         // A thread cannot raise its priority again, so snapshots that are not urgent get their own thread.
         let outcome =
             if self.memory.is_urgent() { self.write_all() } else { at_low_priority(|| self.write_all()) };
@@ -353,7 +356,9 @@ impl Snapshots {
         let members =
             self.source.replication.read(|consensus| consensus.members_at(view.position.index).clone());
         let mut pace = RateLimiter::new(&self.source.config.snapshot, &self.stop);
-        let (source, is_urgent, partition) = (&self.source, self.memory.is_urgent(), view.partition);
+        let source = &self.source;
+        let is_urgent = self.memory.is_urgent();
+        let partition = view.partition;
         let mut step = |bytes| {
             compaction::check_log_reserve(&source.config)?;
             // Delaying a flush under memory pressure would delay writes more than the flush does.
@@ -509,7 +514,8 @@ mod tests {
     #[test]
     fn spares_fill_with_log_growth_and_immediately_when_idle() {
         let disk = Arc::new(FaultyDisk::new(1));
-        let ((snapshots, _), mut spare) = (snapshots(&disk, config_with_disk_reserve(0)), None);
+        let (snapshots, _) = snapshots(&disk, config_with_disk_reserve(0));
+        let mut spare = None;
         let filled_kib = [9_000, 1, 1_024, 1_024, 9_000, 1, 0].map(|grown_kib: u64| {
             let before_bytes = snapshots.appended_bytes();
             snapshots.source.board.log.lock().stats.appended_bytes += grown_kib << 10;
@@ -529,7 +535,8 @@ mod tests {
     /// Writes a snapshot of an empty partition and returns the number of WAL syncs. Asserts that each sync
     /// happens before any snapshot file exists.
     fn syncs_before_a_snapshot(durability: Durability) -> usize {
-        let (disk, directory) = (Arc::new(FaultyDisk::new(1)), Path::new(DIRECTORY));
+        let disk = Arc::new(FaultyDisk::new(1));
+        let directory = Path::new(DIRECTORY);
         let (mut snapshots, requests) = snapshots(&disk, Config { durability, ..Config::default() });
         let seen = disk.clone();
         let log_thread = std::thread::spawn(move || {

@@ -204,7 +204,8 @@ impl Watchdog {
 
     fn escalate(&self, escalation: Escalation, running: &CallTracker, call: RunningCall) {
         let registry = self.registry.get();
-        let (called, caller) = (&registry.get(call.procedure).procedure, running.caller());
+        let called = &registry.get(call.procedure).procedure;
+        let caller = running.caller();
         let procedure = &called.name;
         let scope = match call.partition {
             Some(partition) => format!("partition {partition}"),

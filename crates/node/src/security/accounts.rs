@@ -154,7 +154,8 @@ pub(crate) fn check_name(name: &str) -> Result<(), AccountsError> {
 }
 
 pub(crate) fn check_password(password: &str) -> Result<(), AccountsError> {
-    let (min, max) = (limits::PASSWORD_CHARS_MIN, limits::PASSWORD_BYTES_MAX);
+    let min = limits::PASSWORD_CHARS_MIN;
+    let max = limits::PASSWORD_BYTES_MAX;
     if password.chars().count() >= min && password.len() <= max && !password.contains(char::is_control) {
         return Ok(());
     }
@@ -556,8 +557,8 @@ mod tests {
     static VERIFIER: LazyLock<Verifier> = LazyLock::new(|| Verifier::new("pencil", b"seed"));
 
     fn user(name: &str, roles: &[&str], has_password: bool) -> Change {
-        let (verifier, roles) =
-            (has_password.then(|| VERIFIER.clone().into()), roles.iter().map(|role| role.to_string()));
+        let verifier = has_password.then(|| VERIFIER.clone().into());
+        let roles = roles.iter().map(|role| role.to_string());
         Change::PutUser { name: name.into(), verifier, roles: Some(roles.collect()), disabled: None }
     }
 
@@ -657,7 +658,8 @@ mod tests {
     }
 
     fn any_change() -> impl Strategy<Value = Change> {
-        let (name, role) = (|| prop_oneof!["ann", "bob"], || prop_oneof!["admin", "own", "monitor"]);
+        let name = || prop_oneof!["ann", "bob"];
+        let role = || prop_oneof!["admin", "own", "monitor"];
         let grants = prop::sample::subsequence(
             vec![Grant::Permission(Permission::Admin), Grant::Call("P".into())],
             0..=2,

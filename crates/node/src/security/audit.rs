@@ -115,7 +115,8 @@ impl Audit {
 
     /// Queues an event in full, using several rows if necessary. [`Audit::flush`] waits for them.
     pub(super) fn record(&self, mut event: AuditEvent) {
-        let (parts, mut backlog) = (subject::split(&std::mem::take(&mut event.subject)), self.backlog.lock());
+        let parts = subject::split(&std::mem::take(&mut event.subject));
+        let mut backlog = self.backlog.lock();
         for subject in parts {
             backlog.push(AuditEvent { subject, ..event.clone() });
         }
@@ -181,7 +182,8 @@ async fn write(security: &Security, cluster: Option<&Cluster>, events: Vec<Audit
 /// Appends events on the leader. This works even while writes are paused or rejected, when auditing matters
 /// most.
 async fn append(security: &Security, events: Vec<AuditEvent>) -> Result<()> {
-    let (accounts, now_us) = (security.accounts(), clock::wall_us());
+    let accounts = security.accounts();
+    let now_us = clock::wall_us();
     let mut logins: Vec<_> = events.iter().filter_map(password_login).collect();
     logins.retain(|(name, address)| accounts.accepts_login_address(name, *address, now_us));
     // Logins from all nodes pass through here. Replicating their addresses lets every node, even after a

@@ -270,9 +270,10 @@ impl Caller {
 
     /// Fails unless the caller has `permission`. `action` is a verb phrase for the error message.
     pub fn require(&self, permission: Permission, action: impl Display) -> Result<(), PermissionDenied> {
-        match self.privileges.has(permission) {
-            true => Ok(()),
-            false => Err(self.deny(action, format_args!("a role with {permission}"))),
+        if self.privileges.has(permission) {
+            Ok(())
+        } else {
+            Err(self.deny(action, format_args!("a role with {permission}")))
         }
     }
 
@@ -303,8 +304,10 @@ impl Caller {
         if self.security.is_auth_disabled() {
             return Ok(());
         }
-        let (catalog, registered) = (registry.catalog(), registry.get(id));
-        let (name, permission) = (&registered.procedure.name, registered.permission());
+        let catalog = registry.catalog();
+        let registered = registry.get(id);
+        let name = &registered.procedure.name;
+        let permission = registered.permission();
         if !self.privileges.may_call(catalog, registered) {
             let grant = if name.starts_with('@') { String::new() } else { format!(" or call:{name}") };
             return Err(

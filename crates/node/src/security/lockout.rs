@@ -85,7 +85,9 @@ impl LoginAttempts {
         let counts = self.by_name.get_mut(name).expect("inserted above");
         if std::mem::replace(&mut counts.changed_us, changed_us) != changed_us {
             counts.unknown_addresses = Count::default();
-            counts.known_addresses.iter_mut().for_each(|(_, count)| *count = Count::default());
+            for (_, count) in counts.known_addresses.iter_mut() {
+                *count = Count::default();
+            }
         }
         let known = counts.known_addresses.iter().position(|(known, _)| *known == address);
         let known = known.or_else(|| is_known_address.then(|| counts.add_known(address)));

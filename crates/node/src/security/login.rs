@@ -103,7 +103,8 @@ impl Security {
     /// Returns the caller for `identity`, or `None` if the user is unknown or denied access.
     fn caller(self: &Arc<Self>, identity: Identity, origin: Origin) -> Option<Caller> {
         let accounts = self.accounts();
-        let (privileges, generation) = (Arc::new(accounts.privileges_of(&identity)?), accounts.generation);
+        let privileges = Arc::new(accounts.privileges_of(&identity)?);
+        let generation = accounts.generation;
         Some(Caller {
             security: self.clone(),
             identity: Some(Arc::new(identity)),
@@ -156,7 +157,8 @@ impl Security {
         proof: PasswordProof,
         origin: Origin,
     ) -> Result<Caller, LoginError> {
-        let (accounts, now_us) = (self.accounts(), clock::wall_us());
+        let accounts = self.accounts();
+        let now_us = clock::wall_us();
         if name.starts_with(api_key::USER_PREFIX) {
             let key = accounts.api_key(name).filter(|key| match proof {
                 PasswordProof::Password(hash) => key.verifier.accepts(&hash),
@@ -202,7 +204,8 @@ impl Security {
         secret: &str,
         origin: Origin,
     ) -> Result<Caller, LoginError> {
-        let (user, hash) = (api_key::user_name(secret).unwrap_or_default(), PasswordHash::of(secret));
+        let user = api_key::user_name(secret).unwrap_or_default();
+        let hash = PasswordHash::of(secret);
         let login = async {
             loop {
                 let changed = self.changed.notified();
@@ -324,7 +327,8 @@ impl Security {
     pub async fn begin_session(&self, caller: &Caller) -> Result<String, ChangeError> {
         caller.require_user("start a browser session")?;
         let identity = caller.identity.as_deref().expect("the caller is authenticated").clone();
-        let (config, now_us) = (&self.config.security, clock::wall_us());
+        let config = &self.config.security;
+        let now_us = clock::wall_us();
         let [idle_end_us, end_us] =
             [config.session_idle_ms, config.session_ms].map(|ms| now_us + i64::from(ms) * 1000);
         let cookie = format!("{now_us}.{}", random_secret());
@@ -345,7 +349,8 @@ impl Security {
         cookie: &str,
         origin: Origin,
     ) -> Result<Caller, LoginError> {
-        let (key, config) = (session_key(cookie), &self.config.security);
+        let key = session_key(cookie);
+        let config = &self.config.security;
         let created_us = cookie.split('.').next().and_then(|time| time.parse::<i64>().ok()).unwrap_or(0);
         let deadline_us = clock::wall_us().min(created_us).saturating_add(SESSION_LAG_MAX_US);
         while !self.accounts().sessions.contains_key(&key) && clock::wall_us() < deadline_us {

@@ -217,7 +217,8 @@ impl Security {
             .apply(entries.iter().find(|entry| entry.name == CONFIG_ENTRY).map(|entry| &*entry.json));
         let user = |(name, user): (&String, &UserRoles)| {
             let verifier = || self.file_verifiers.get(name).unwrap_or_else(|| &*UNKNOWN_PASSWORD).clone();
-            let (roles, verifier) = (user.roles.clone(), user.has_password.then(verifier));
+            let roles = user.roles.clone();
+            let verifier = user.has_password.then(verifier);
             let id = accounts::CONFIGURED_USER_ID;
             (name.clone(), Arc::new(User { id, roles, verifier, is_configured: true, ..User::default() }))
         };
@@ -291,7 +292,8 @@ impl Security {
     async fn expire_api_keys(&self) {
         loop {
             let changed = self.changed.notified();
-            let (accounts, now_us) = (self.accounts(), clock::wall_us());
+            let accounts = self.accounts();
+            let now_us = clock::wall_us();
             let valid = accounts.api_keys.values().filter(|key| !key.is_expired(accounts.as_of_us));
             let next_us = valid.filter_map(|key| key.expires_us).min();
             match next_us {
@@ -403,7 +405,8 @@ impl Security {
         let task =
             tokio::task::spawn_blocking(|| (Verifier::for_random_secret(&secret, &clock::secret()), secret));
         let (verifier, secret) = task.await.map_err(|_| CallError::from(AdmissionError::Stopping))?;
-        let (roles, created_by) = (Vec::from_iter(roles), caller.author(None).unwrap_or_default());
+        let roles = Vec::from_iter(roles);
+        let created_by = caller.author(None).unwrap_or_default();
         let expiry = expires_us.map_or("never".to_string(), tollgate_rules::model::iso);
         let subject = format!("API key {name}: created, roles [{}], expires {expiry}", roles.join(", "));
         let key = ApiKey { id: 0, roles, created_by, created_us: clock::wall_us(), expires_us, verifier };

@@ -21,10 +21,13 @@ pub fn redact(text: String) -> String {
             && word.iter().all(|unit| unit.byte.is_ascii_hexdigit() || unit.byte == b'-')
             && word.iter().any(|unit| unit.byte.is_ascii_alphabetic());
         if is_identifier {
-            word.iter_mut().for_each(|unit| unit.byte = b'x');
+            for unit in word.iter_mut() {
+                unit.byte = b'x';
+            }
         }
     }
-    let (mut redacted, mut copied) = (String::new(), 0);
+    let mut redacted = String::new();
+    let mut copied = 0;
     for run in units.split(|unit| unit.byte.is_ascii_alphabetic() || unit.byte == b',') {
         let digits: Vec<_> = run.iter().filter(|unit| unit.byte.is_ascii_digit()).collect();
         if digits.len() >= CARD_DIGITS_MIN {
@@ -44,13 +47,16 @@ struct Unit {
 }
 
 fn percent_decode(text: &str) -> Vec<Unit> {
-    let (mut units, mut start) = (Vec::new(), 0);
+    let mut units = Vec::new();
+    let mut start = 0;
     while let Some(&first) = text.as_bytes().get(start) {
-        let (mut byte, mut end) = (first, start + 1);
+        let mut byte = first;
+        let mut end = start + 1;
         while byte == b'%'
             && let Some(Ok(decoded)) = text.get(end..end + 2).map(|hex| u8::from_str_radix(hex, 16))
         {
-            (byte, end) = (decoded, end + 2);
+            byte = decoded;
+            end = end + 2;
         }
         units.push(Unit { byte, start, end });
         start = end;
@@ -103,7 +109,8 @@ fn definitions(catalog: &Catalog) -> BTreeMap<(String, String), Definition> {
 
 /// Describes each object that was created, altered or dropped, regardless of how the change was requested.
 pub fn catalog_changes(before: &Catalog, after: &Catalog) -> Vec<String> {
-    let (mut old, mut changes) = (definitions(before), Vec::new());
+    let mut old = definitions(before);
+    let mut changes = Vec::new();
     for (key @ (kind, name), new) in &definitions(after) {
         match old.remove(key) {
             None => changes.push(new.ddl.clone()),

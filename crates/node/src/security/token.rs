@@ -53,7 +53,8 @@ impl Key {
             Type::OctetKeyPair(key) if key.curve == Ed25519 => vec![Algorithm::EdDSA],
             _ => return None,
         };
-        let (key, common) = (DecodingKey::from_jwk(&jwk).ok()?, jwk.common);
+        let key = DecodingKey::from_jwk(&jwk).ok()?;
+        let common = jwk.common;
         algorithms.retain(|&algorithm| common.key_algorithm.is_none_or(|only| only == algorithm.into()));
         let is_for_signatures = common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature)
             && common.key_operations.is_none_or(|all| all.contains(&KeyOperations::Verify));

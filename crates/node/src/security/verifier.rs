@@ -41,7 +41,9 @@ impl Hash {
     /// Returns the HMAC of the concatenated `parts`.
     pub(crate) fn hmac(self, key: &[u8], parts: &[&[u8]]) -> Vec<u8> {
         let mut context = hmac::Context::with_key(&hmac::Key::new(self.algorithms().0, key));
-        parts.iter().for_each(|part| context.update(part));
+        for part in parts.iter() {
+            context.update(part);
+        }
         context.sign().as_ref().to_vec()
     }
 
@@ -258,7 +260,8 @@ mod tests {
     #[test]
     fn decoy_is_indistinguishable_from_real_keys() {
         for hash in [Hash::Sha256, Hash::Sha512] {
-            let (decoy, verifier) = (ScramKeys::decoy(hash, b"ann"), Verifier::new("pencil", b"ann"));
+            let decoy = ScramKeys::decoy(hash, b"ann");
+            let verifier = Verifier::new("pencil", b"ann");
             assert_eq!(
                 (&decoy.salt, decoy.iterations),
                 (&verifier.scram(hash).salt, verifier.scram(hash).iterations)

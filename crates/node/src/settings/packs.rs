@@ -72,7 +72,8 @@ pub fn read(directory: &Path) -> Result<PackDef> {
 ///
 /// Fails if the file is unreadable or too large.
 pub fn read_model(path: &Path) -> Result<Vec<u8>> {
-    let (name, limit) = (path.display(), model_store::BYTES_MAX as u64);
+    let name = path.display();
+    let limit = model_store::BYTES_MAX as u64;
     let size = fs::metadata(path).with_context(|| format!("cannot read {name}"))?.len();
     ensure!(
         size <= limit,

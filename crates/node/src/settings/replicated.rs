@@ -139,7 +139,8 @@ impl ReplicatedConfig {
 
     /// Returns the names of the active exports for which this node has no destination.
     pub fn exports_without_target(&self) -> Vec<String> {
-        let (config, known) = (self.get(), self.exports());
+        let config = self.get();
+        let known = self.exports();
         config.exports.keys().filter(|name| known.iter().all(|it| it.name != **name)).cloned().collect()
     }
 }
@@ -158,7 +159,9 @@ mod tests {
     fn members_use_log_and_standalone_nodes_use_file() {
         let nodes = [member("four_eyes = true"), member(""), ReplicatedConfig::new(&Config::default())];
         let in_log = nodes[0].proposal();
-        nodes.iter().for_each(|node| node.apply(in_log.as_deref()));
+        for node in nodes.iter() {
+            node.apply(in_log.as_deref());
+        }
         assert_eq!(nodes.each_ref().map(|node| node.get().four_eyes), [true, true, false]);
         assert!(nodes[0].proposal().is_none() && nodes[1].proposal().is_some());
     }

@@ -21,7 +21,10 @@ impl Parent {
             let field = fields.next().filter(|field| field.len() == digits && field.bytes().all(is_digit))?;
             u128::from_str_radix(field, 16).ok()
         };
-        let (version, trace_id, span_id, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
+        let version = number(2)?;
+        let trace_id = number(32)?;
+        let span_id = number(16)?;
+        let flags = number(2)?;
         let is_valid = version != 0xff && (version > 0 || fields.next().is_none());
         let parent = Parent { trace_id, span_id: span_id as u64, is_sampled: flags & 1 == 1 };
         (is_valid && trace_id != 0 && span_id != 0).then_some(parent)

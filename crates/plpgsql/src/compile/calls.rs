@@ -25,13 +25,15 @@ impl Compiler<'_> {
         if !cursor.accept("INTO") {
             return Ok(());
         }
-        let (first, bindings) = (cursor.peek(), self.variables(cursor)?);
+        let first = cursor.peek();
+        let bindings = self.variables(cursor)?;
         self.assign_slots(first, &bindings, &results)
     }
 
     /// Compiles `name(arguments)`, and returns the slots of its result.
     pub(super) fn call(&mut self, cursor: &mut Cursor<'_>) -> Result<Vec<Slot>> {
-        let (first, name) = (cursor.peek(), routine_name(cursor)?);
+        let first = cursor.peek();
+        let name = routine_name(cursor)?;
         let routine = (self.resolver)(&name).map_err(|error| error_at(first, error.message))?;
         self.invoke(cursor, first, &routine)
     }
@@ -73,9 +75,10 @@ impl Compiler<'_> {
         let names = results.iter().map(|slot| (self.scalars[*slot].name.clone(), Binding::Scalar(*slot)));
         self.scopes.push(Scope { label, is_loop: false, names: names.collect() });
         let mut text = Text::new(tokens[0], "SELECT");
-        match list.len() <= 1 && list.iter().all(|token| token.is("*")) {
-            true => self.write_fields(&mut text, &results, ",")?,
-            false => self.write(&mut text, list)?,
+        if list.len() <= 1 && list.iter().all(|token| token.is("*")) {
+            self.write_fields(&mut text, &results, ",")?
+        } else {
+            self.write(&mut text, list)?
         }
         self.scopes.pop();
         self.prepare(text, &[]).map(Ok)
@@ -84,7 +87,9 @@ impl Compiler<'_> {
     /// Compiles positional and named arguments through the closing parenthesis, and emits the call.
     fn invoke(&mut self, cursor: &mut Cursor<'_>, first: Token<'_>, routine: &Routine) -> Result<Vec<Slot>> {
         let names = routine.parameters.iter().map(|parameter| parameter.name.as_str());
-        let (mut given, mut count, mut has_names) = (Vec::from_iter(names.clone().map(|_| None)), 0, false);
+        let mut given = Vec::from_iter(names.clone().map(|_| None));
+        let mut count = 0;
+        let mut has_names = false;
         while !cursor.accept(")") {
             if count > 0 {
                 cursor.expect(",")?;

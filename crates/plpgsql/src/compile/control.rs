@@ -138,7 +138,8 @@ impl Compiler<'_> {
 
     /// Compiles IF or CASE.
     fn conditional(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let (first, mut branches) = (cursor.take(), Vec::new());
+        let first = cursor.take();
+        let mut branches = Vec::new();
         let is_case = first.is("CASE");
         let subject = (is_case && !cursor.accept("WHEN")).then(|| self.case_subject(cursor)).transpose()?;
         while branches.is_empty()
@@ -154,7 +155,8 @@ impl Compiler<'_> {
 
     /// Stores the expression after CASE in a variable, so that it is evaluated once.
     fn case_subject(&mut self, cursor: &mut Cursor<'_>) -> Result<Slot> {
-        let (first, value) = (cursor.peek(), self.value(cursor, &["WHEN"], SqlType::Text)?);
+        let first = cursor.peek();
+        let value = self.value(cursor, &["WHEN"], SqlType::Text)?;
         let slot = self.allocate("", value.sql_type, None)?;
         let target = self.target(first, Binding::Scalar(slot), value.sql_type)?;
         self.emit(first, Action::Assign(target, value));
@@ -178,7 +180,8 @@ impl Compiler<'_> {
     fn labeled(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
         let label = cursor.accept("<<").then(|| take_name(cursor, "a label")).transpose()?;
         label.iter().try_for_each(|_| cursor.expect(">>"))?;
-        let (first, depth) = (cursor.peek(), self.scopes.len());
+        let first = cursor.peek();
+        let depth = self.scopes.len();
         let is_loop = !first.is_any(&["DECLARE", "BEGIN"]);
         self.scopes.push(Scope { label: label.clone(), is_loop, names: Vec::new() });
         let action = if is_loop {
@@ -192,7 +195,8 @@ impl Compiler<'_> {
                     self.declaration(cursor).and_then(|()| cursor.expect(";"))?;
                 }
             }
-            let (body, error) = (self.list(cursor)?, self.scalars.len());
+            let body = self.list(cursor)?;
+            let error = self.scalars.len();
             Action::Block(Block { depth, body, error, handlers: self.handlers(cursor)? })
         };
         self.scopes.pop();
@@ -212,7 +216,8 @@ impl Compiler<'_> {
         } else if cursor.accept("FOREACH") {
             let binding = self.variable(cursor)?;
             cursor.expect("IN ARRAY")?;
-            let (first, array) = (cursor.peek(), self.value(cursor, &["LOOP"], SqlType::Text)?);
+            let first = cursor.peek();
+            let array = self.value(cursor, &["LOOP"], SqlType::Text)?;
             let element =
                 array.sql_type.element().ok_or_else(|| error_at(first, "FOREACH needs an array"))?;
             Ok(Iteration::Elements(self.target(target, binding, element)?, array))
@@ -233,13 +238,14 @@ impl Compiler<'_> {
     fn range(&mut self, cursor: &mut Cursor<'_>) -> Result<Iteration> {
         let name = take_name(cursor, "a variable name")?;
         cursor.expect("IN")?;
-        let (is_reverse, first) =
-            (cursor.accept("REVERSE"), self.value_as(cursor, &[".."], SqlType::Integer)?);
+        let is_reverse = cursor.accept("REVERSE");
+        let first = self.value_as(cursor, &[".."], SqlType::Integer)?;
         cursor.expect("..")?;
         let last = self.value_as(cursor, &["BY", "LOOP"], SqlType::Integer)?;
-        let step = match cursor.accept("BY") {
-            true => self.value_as(cursor, &["LOOP"], SqlType::Integer)?,
-            false => Value::new(Expression::literal(Datum::Integer(1)), SqlType::Integer),
+        let step = if cursor.accept("BY") {
+            self.value_as(cursor, &["LOOP"], SqlType::Integer)?
+        } else {
+            Value::new(Expression::literal(Datum::Integer(1)), SqlType::Integer)
         };
         let variable = self.declare_scalar(&name, SqlType::Integer)?;
         Ok(Iteration::Range { variable, bounds: Box::new([first, last, step]), is_reverse })

@@ -114,7 +114,8 @@ impl Compiler<'_> {
             cursor.expect_end()?;
             self.program.defaults.push((self.scalars[slot].target(slot, Vec::new()), value));
         }
-        let (signature, has_default) = (&mut self.program.signature, default.is_some());
+        let signature = &mut self.program.signature;
+        let has_default = default.is_some();
         signature.parameters.push(SqlParameter { name: name.clone(), mode: *mode, sql_type, has_default });
         if *mode != ParameterMode::In {
             let unnamed = name.starts_with('$').then(|| format!("column{}", signature.output.len() + 1));

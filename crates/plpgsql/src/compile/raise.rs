@@ -24,11 +24,14 @@ fn condition(cursor: &mut Cursor<'_>) -> Result<(String, String)> {
 
 /// Splits a format string at each `%`. A doubled one stands for itself.
 fn split_format(format: &str) -> Vec<String> {
-    let (mut letters, mut pieces, mut piece) = (format.chars().peekable(), Vec::new(), String::new());
+    let mut letters = format.chars().peekable();
+    let mut pieces = Vec::new();
+    let mut piece = String::new();
     while let Some(letter) = letters.next() {
-        match letter == '%' && letters.next_if_eq(&'%').is_none() {
-            true => pieces.push(std::mem::take(&mut piece)),
-            false => piece.push(letter),
+        if letter == '%' && letters.next_if_eq(&'%').is_none() {
+            pieces.push(std::mem::take(&mut piece))
+        } else {
+            piece.push(letter)
         }
     }
     pieces.push(piece);
@@ -55,7 +58,8 @@ impl Compiler<'_> {
             while cursor.accept(",") {
                 raise.arguments.push(self.value(cursor, &[",", "USING"], SqlType::Text)?);
             }
-            let (wanted, given) = (raise.format.len() - 1, raise.arguments.len());
+            let wanted = raise.format.len() - 1;
+            let given = raise.arguments.len();
             if wanted != given {
                 return Err(error_at(
                     first,
@@ -124,7 +128,8 @@ impl Compiler<'_> {
         };
         cursor.expect("DIAGNOSTICS")?;
         loop {
-            let (first, binding) = (cursor.peek(), self.variable(cursor)?);
+            let first = cursor.peek();
+            let binding = self.variable(cursor)?;
             expect_assignment(cursor)?;
             let item = cursor.choose(items).ok_or_else(|| cursor.expected(&items.join(" or ")))?;
             self.assign_slot(first, binding, first_slot + item)?;

@@ -213,7 +213,8 @@ impl Compiler<'_> {
 
     /// Compiles an expression and converts it as an assignment does.
     pub(super) fn value_as(&mut self, cursor: &mut Cursor<'_>, ends: &[&str], to: SqlType) -> Result<Value> {
-        let (first, value) = (cursor.peek(), self.value(cursor, ends, to)?);
+        let first = cursor.peek();
+        let value = self.value(cursor, ends, to)?;
         Ok(Value {
             casts: casts(value.sql_type, to).map_err(|error| locate(first, error))?,
             sql_type: to,
@@ -275,7 +276,8 @@ impl Compiler<'_> {
         };
         let cursor = &mut Cursor::new(&tokens[at..]);
         let is_strict = cursor.choose(&["INTO STRICT", "INTO"]) == Some(0);
-        let (first, bindings) = (cursor.peek(), self.variables(cursor)?);
+        let first = cursor.peek();
+        let bindings = self.variables(cursor)?;
         let sql = self.query(&[&tokens[..at], cursor.rest].concat())?;
         let row = self.row(first, &bindings, sql.prepared.columns())?;
         Ok(Action::Sql(sql, Destination::Into { row, is_strict }))

@@ -52,7 +52,8 @@ pub(super) fn tokenize(Fragment { text, at: origin }: &Fragment) -> Result<Vec<T
 /// Returns the indexes of the tokens that are outside parentheses, brackets and CASE expressions, up to and
 /// including the first semicolon.
 pub(super) fn top_level<'t>(tokens: &'t [Token<'_>]) -> impl Iterator<Item = usize> + 't {
-    let (mut brackets, mut cases) = (0, 0);
+    let mut brackets = 0;
+    let mut cases = 0;
     let is_outside = move |at: &usize| {
         match &tokens[*at] {
             token if token.is_any(&["(", "["]) => brackets += 1,

@@ -76,7 +76,8 @@ pub(super) fn casts(from: SqlType, to: SqlType) -> Result<Vec<Function>> {
         if matches!(from, SqlType::Json | SqlType::Jsonb) || from.is_integer() && to == SqlType::Boolean {
             return Ok(casts(from, SqlType::Text)?.into_iter().chain(casts(SqlType::Text, to)?).collect());
         }
-        let (from, to) = (from.postgres_name(), to.postgres_name());
+        let from = from.postgres_name();
+        let to = to.postgres_name();
         return Err(SqlError::coded("42804", format!("expected a value of type {to}, found {from}")));
     }
     postgres::cast_function(from, to, coercion, &postgres::UTC).map(Vec::from_iter)
@@ -98,7 +99,10 @@ impl Compiler<'_> {
             let message = format!("a procedure can have at most {SLOTS_MAX} variables and record fields");
             return Err(SqlError::coded("54000", message));
         }
-        let (name, is_constant, is_not_null, is_assigned) = (name.to_string(), false, false, false);
+        let name = name.to_string();
+        let is_constant = false;
+        let is_not_null = false;
+        let is_assigned = false;
         self.scalars.push(Scalar {
             name,
             sql_type,
@@ -157,7 +161,8 @@ impl Compiler<'_> {
     }
 
     fn field(&self, record: usize, token: Token<'_>) -> Result<Slot> {
-        let (Record { name, known, .. }, field) = (&self.records[record], name_of(token));
+        let Record { name, known, .. } = &self.records[record];
+        let field = name_of(token);
         let slots = self.fields(record, token)?.iter().chain(known.iter().rev());
         slots.clone().copied().find(|slot| self.scalars[*slot].name == field).ok_or_else(|| {
             let hint = did_you_mean(&field, slots.map(|slot| self.scalars[*slot].name.as_str()));
@@ -231,8 +236,9 @@ impl Compiler<'_> {
 
     /// Compiles `name [CONSTANT] type [NOT NULL] [:= value]` or `name ALIAS FOR variable`.
     pub(super) fn declaration(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let (first, name, start) =
-            (cursor.peek(), take_name(cursor, "a variable name or BEGIN")?, self.scalars.len());
+        let first = cursor.peek();
+        let name = take_name(cursor, "a variable name or BEGIN")?;
+        let start = self.scalars.len();
         if self.scopes.last().is_some_and(|scope| scope.names.iter().any(|(known, _)| *known == name)) {
             return Err(error_at(first, format!("variable {name} is declared more than once")));
         }
@@ -278,7 +284,8 @@ impl Compiler<'_> {
 
     /// Compiles `variable := value` or `array[index] := value`.
     pub(super) fn assignment(&mut self, cursor: &mut Cursor<'_>) -> Result<()> {
-        let (first, binding) = (cursor.peek(), self.variable(cursor)?);
+        let first = cursor.peek();
+        let binding = self.variable(cursor)?;
         if let Binding::Scalar(slot) = binding
             && let Some(element) = self.scalars[slot].sql_type.element()
             && cursor.accept("[")
@@ -358,7 +365,8 @@ impl Compiler<'_> {
             return Err(error_at(at, "the statement returns no rows; add RETURNING"));
         }
         self.budget.hold(columns.len() * size_of::<Target>())?;
-        let (mut bindings, mut shape) = (bindings.to_vec(), None);
+        let mut bindings = bindings.to_vec();
+        let mut shape = None;
         if let [Binding::Record(record)] = bindings[..] {
             if let Some(slot) = self.records[record].shape {
                 shape = Some((slot, self.program.shapes.len()));
@@ -367,7 +375,8 @@ impl Compiler<'_> {
             bindings = self.records[record].fields.iter().copied().map(Binding::Scalar).collect();
         }
         if bindings.len() != columns.len() {
-            let (columns, targets) = (columns.len(), bindings.len());
+            let columns = columns.len();
+            let targets = bindings.len();
             return Err(error_at(
                 at,
                 format!("the number of columns ({columns}) and of targets ({targets}) differ"),
@@ -386,7 +395,8 @@ impl Compiler<'_> {
 
     /// Gives a RECORD the fields of a new row.
     fn reshape(&mut self, record: usize, shape: Slot, columns: &[Column]) -> Result<()> {
-        let (mut unused, mut fields) = (self.records[record].known.clone(), Vec::new());
+        let mut unused = self.records[record].known.clone();
+        let mut fields = Vec::new();
         self.budget.spend(unused.len() * columns.len())?;
         for column in columns {
             let is_same = |it: &Scalar| it.name == column.name && it.sql_type == column.sql_type;

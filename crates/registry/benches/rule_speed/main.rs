@@ -274,7 +274,8 @@ fn payments(count: usize, rows: i64) {
         program.observe_into(&mut observations, &events[user], NOW, &inputs(user));
         black_box(&observations);
     });
-    let (mut hits, mut evaluations) = (0, 0);
+    let mut hits = 0;
+    let mut evaluations = 0;
     let total_ns = measure_ns(|n| {
         let user = n % USERS as usize;
         program.observe_into(&mut observations, &events[user], NOW, &inputs(user));

@@ -36,7 +36,8 @@ impl SharedRegistry {
     /// Installs the registry for the catalog of `store`, which must be partition 0. The caller must hold all
     /// partitions, so that no call runs against a catalog that its procedure is not bound to.
     pub fn switch_catalog(&self, store: &Store) {
-        let (current, catalog) = (self.get_owned(), store.catalog());
+        let current = self.get_owned();
+        let catalog = store.catalog();
         if Arc::ptr_eq(current.catalog(), catalog) {
             return;
         }

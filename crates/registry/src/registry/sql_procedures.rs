@@ -17,7 +17,8 @@ impl Registry {
     /// Plans the catalog's SQL procedures and records any errors. A compiled procedure with the same name
     /// takes precedence.
     pub(super) fn plan_sql(&mut self, is_taken: impl Fn(&Registry, &str) -> bool) -> Vec<Arc<Procedure>> {
-        let (mut procedures, mut errors) = (Vec::new(), FxHashMap::default());
+        let mut procedures = Vec::new();
+        let mut errors = FxHashMap::default();
         let policies = self.policies.iter().chain(self.decision_policies().iter()).cloned().collect();
         let resolver = &|name: &str| callee::resolve(&policies, &self.token_key, name);
         for declared in self.catalog.procedures.iter().filter(|declared| !is_taken(self, &declared.name)) {

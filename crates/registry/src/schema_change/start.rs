@@ -65,7 +65,9 @@ impl SchemaChange {
         let before = store.catalog().clone();
         let _models = stored_models::load(store);
         let mut start = StartupPlan::new(store, &declared, &last);
-        registry.declared().packs.iter().for_each(|pack| start.add_pack(pack, configured_us, now_us));
+        for pack in registry.declared().packs.iter() {
+            start.add_pack(pack, configured_us, now_us);
+        }
         let StartupPlan { present, applied, additive_only, record, retained_packs, .. } = start;
         // A pack may take ownership of an existing topic only if the stored topic matches its declaration in
         // the files, either now or at the previous start.
@@ -124,11 +126,13 @@ struct StartupPlan<'a> {
 
 impl<'a> StartupPlan<'a> {
     fn new(store: &'a Store, declared: &'a Declarations, last: &'a Declarations) -> StartupPlan<'a> {
-        let (data, mut applied) = (store.catalog(), last.clone());
+        let data = store.catalog();
+        let mut applied = last.clone();
         // Skip declarations that a deployment has applied since the last start.
         let deployed = data.packs.iter().flat_map(|pack| pack_schema::applied_declarations(data, pack, pack));
         applied.extend(deployed.filter(|(key, text)| declared.get(key) == Some(text)));
-        let (present, record) = (ddl::declarations(data), declared.clone());
+        let present = ddl::declarations(data);
+        let record = declared.clone();
         StartupPlan {
             store,
             declared,
@@ -142,14 +146,15 @@ impl<'a> StartupPlan<'a> {
     }
 
     fn add_pack(&mut self, pack: &PackDef, configured_us: i64, now_us: i64) {
-        let (key, since) = (format!("pack {}", pack.name), format!("{FILES_SINCE}{}", pack.name));
+        let key = format!("pack {}", pack.name);
+        let since = format!("{FILES_SINCE}{}", pack.name);
         if self.last.get(&key) == self.declared.get(&key) {
             return self.record.extend(self.last.get(&since).map(|text| (since, text.clone())));
         }
         let data = self.store.catalog();
         let active = data.packs.iter().find(|known| known.name == pack.name);
-        let (ruleset, entries) =
-            (tollgate_rules::ruleset(pack), deployments::history(self.store, &pack.name));
+        let ruleset = tollgate_rules::ruleset(pack);
+        let entries = deployments::history(self.store, &pack.name);
         let differs = active.is_none_or(|known| tollgate_rules::ruleset(known) != ruleset);
         let since_us = match self.last.get(&key) {
             Some(_) => self
@@ -164,7 +169,7 @@ impl<'a> StartupPlan<'a> {
         let proposals = waiting.filter(|entry| entry.kind == DeploymentKind::Proposal);
         let recent = entries.iter().filter(|entry| since_us.is_some_and(|since_us| entry.at_us > since_us));
         let is_in_history = recent.chain(proposals).any(|entry| entry.ruleset == ruleset.0);
-        let keys = Vec::from_iter(pack_schema::declaration_keys(pack).chain([key]));
+        let keys: Vec<_> = pack_schema::declaration_keys(pack).chain([key]).collect();
         self.record.insert(since, now_us.to_string());
         if is_in_history {
             self.applied
@@ -184,7 +189,9 @@ impl<'a> StartupPlan<'a> {
                 self.applied.remove(&key);
             }
             if active.is_none() {
-                present.into_iter().for_each(|key| self.mark_additive_only(key));
+                for key in present {
+                    self.mark_additive_only(key);
+                }
             }
             self.applied
                 .extend(active.iter().flat_map(|known| pack_schema::applied_declarations(data, known, pack)));

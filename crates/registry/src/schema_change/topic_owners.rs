@@ -97,7 +97,8 @@ impl<'a> TopicTransfer<'a> {
         let new_versions = next_versions.values().filter(|(is_new, _)| *is_new);
         let new_policy_topics = new_versions.flat_map(|(_, topics)| topics.policy_topics.clone()).collect();
         let may_change = |topic: &&TopicDef| {
-            let (name, is_free) = (upper_name(topic), is_free(topic));
+            let name = upper_name(topic);
+            let is_free = is_free(topic);
             let owner = owners.get(&name);
             let Some((is_new, next_topics)) = owner.and_then(|it| next_versions.get(it)) else {
                 return is_free;
@@ -133,7 +134,8 @@ impl<'a> TopicTransfer<'a> {
     }
 
     fn ownership_error(&self, topic: &TopicDef, after: &CompiledCatalog) -> SchemaChangeError {
-        let (name, upper) = (&topic.name, upper_name(topic));
+        let name = &topic.name;
+        let upper = upper_name(topic);
         let pack = pack_named(self.declared, self.declarers.get(&upper));
         let remedy = match pack_named(self.before, self.owners.get(&upper)) {
             None => "delete the topic and its records with DROP TOPIC".to_string(),

@@ -64,7 +64,8 @@ fn catalog_cannot_reference_unverified_file() {
 fn file_expires_after_its_packs_decisions_and_rollback_period() {
     let upload = StoredModel::new("a".repeat(64), 1);
     let deployed = StoredModel { was_deployed: true, ..upload.clone() };
-    let (unused, used) = (Catalog::default(), catalog_using(&upload.sha256));
+    let unused = Catalog::default();
+    let used = catalog_using(&upload.sha256);
     for (model, catalog, oldest_decision_us, day, is_expired) in [
         (&upload, &unused, None, 1, false),
         (&upload, &unused, Some(0), 2, true),

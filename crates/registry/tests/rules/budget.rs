@@ -14,7 +14,9 @@ fn amplifying(condition: &str) -> PackDef {
     let policy = &mut pack.files[1].1;
     *policy += "\n[let]\nn0 = 'size'\n";
     *policy += &format!("wide = 'kind.replace(\"k\", \"{0}\").replace(\"k\", \"{0}\")'\n", "k".repeat(512));
-    (0..13).for_each(|n| *policy += &format!("n{} = 'n{n} + n{n}'\n", n + 1));
+    for n in 0..13 {
+        *policy += &format!("n{} = 'n{n} + n{n}'\n", n + 1);
+    }
     pack
 }
 

@@ -20,7 +20,8 @@ fn harness() -> Harness {
 }
 
 fn list(harness: &mut Harness, filter: &CaseFilter, sort: CaseSort) -> Vec<CaseSummary> {
-    let (mut cases, mut cursor) = (Vec::new(), None);
+    let mut cases = Vec::new();
+    let mut cursor = None;
     loop {
         let page =
             harness.0.call_system(&CasesList { filter: filter.clone(), sort, cursor, limit: 2 }).unwrap();
@@ -43,7 +44,10 @@ fn close(
     author: &str,
     verdict: &str,
 ) -> Result<[usize; 2], Abort> {
-    let (id, revision, author, verdict) = (case.id.clone(), case.revision, author.into(), verdict.into());
+    let id = case.id.clone();
+    let revision = case.revision;
+    let author = author.into();
+    let verdict = verdict.into();
     let effect =
         harness.0.call_system(&CaseClose { id, revision, review: None, verdict, note: None, author })?;
     Ok(effect.map(|effect| [effect.closed, effect.pending]).unwrap())
@@ -51,7 +55,8 @@ fn close(
 
 /// Checks totals, assignees, orders and counts, and that each review is in exactly one case.
 fn check(harness: &mut Harness) {
-    let (amount, mut ids) = (|case: &CaseSummary| json!(case.amount).as_i64().unwrap(), BTreeMap::new());
+    let amount = |case: &CaseSummary| json!(case.amount).as_i64().unwrap();
+    let mut ids = BTreeMap::new();
     for status in [CaseStatus::Open, CaseStatus::Closed] {
         let filter = CaseFilter { status, ..CaseFilter::default() };
         let cases = list(harness, &filter, CaseSort::Amount);
@@ -94,10 +99,11 @@ fn check(harness: &mut Harness) {
 
 #[test]
 fn cases_agree_with_their_reviews() {
-    let (mut harness, mut random) = (harness(), StdRng::seed_from_u64(1));
+    let mut harness = harness();
+    let mut random = StdRng::seed_from_u64(1);
     for step in 0..400 {
-        let (wallet, author) =
-            (format!("w{}", random.random_range(0..12)), ["ann", "bob"][random.random_range(0..2)]);
+        let wallet = format!("w{}", random.random_range(0..12));
+        let author = ["ann", "bob"][random.random_range(0..2)];
         match random.random_range(0..20) {
             0 => _ = harness.erase(&wallet_with(&[]), ("wallet", &wallet)),
             1..4 => {
@@ -138,7 +144,8 @@ fn a_verdict_covers_only_the_reviews_that_were_read() {
     assert_eq!(close(&mut harness, &seen, "ann", "fraud"), conflict);
     assert_eq!(close(&mut harness, &seen, "bob", "genuine"), conflict);
     let mut take = |author: &str, previous: Option<&str>| {
-        let (assignee, previous) = (Some(author.into()), previous.map(String::from));
+        let assignee = Some(author.into());
+        let previous = previous.map(String::from);
         harness
             .0
             .call_system(&CaseAssign { id: seen.id.clone(), assignee, previous, author: author.into() })
@@ -159,7 +166,7 @@ fn full_case_continues_in_a_new_one() {
         harness.spend(["x", "y", "z"].get(number).unwrap_or(&"w"), &number.to_string(), 1, "d");
     }
 
-    let sizes = Vec::from_iter(open_cases(&mut harness).iter().map(|case| case.pending_count));
+    let sizes: Vec<_> = open_cases(&mut harness).iter().map(|case| case.pending_count).collect();
     assert_eq!(sizes, [100, 100, 30, 1, 1, 1]);
     check(&mut harness);
     let filter = CaseFilter { customer: Some("w".into()), ..CaseFilter::default() };
@@ -170,7 +177,8 @@ fn full_case_continues_in_a_new_one() {
 fn comments_are_deduplicated_and_erased() {
     let mut harness = harness();
     harness.spend("janet", "1", 1, "d");
-    let (case, other) = (Subject::case(&open_cases(&mut harness)[0].id), Subject::entity("wallet", "w"));
+    let case = Subject::case(&open_cases(&mut harness)[0].id);
+    let other = Subject::entity("wallet", "w");
     let own = Subject::entity("wallet", "janet");
     for (subject, text) in [(&case, "a"), (&own, "b"), (&other, "knows janet"), (&other, "c"), (&other, "c")]
     {

@@ -74,7 +74,8 @@ fn backfill(database: &mut Database, rows: u32) -> bool {
 /// Makes one random call and returns its outcome. Many events share a timestamp, and some share an ID.
 fn random_call(database: &mut Database, seed: u64, moves_rows: bool) -> String {
     let random = &mut SmallRng::seed_from_u64(seed);
-    let (card, id) = (random.random_range(0..9_i64), random.random_range(0..400_i64));
+    let card = random.random_range(0..9_i64);
+    let id = random.random_range(0..400_i64);
     let device = [Value::Null, "a".into(), "b".into(), "".into()][random.random_range(0..4)].clone();
     let shop = [Value::Null, 1.into(), 2.into(), 3.into()][random.random_range(0..4)].clone();
     let at = Value::Timestamp(database.now_us - random.random_range(0..4) * 1_000_000);
@@ -104,7 +105,9 @@ fn copies_match_source_and_preserve_answers() {
         let mut steps = 0;
         for seed in 0..700 {
             if seed == 200 {
-                both.iter_mut().for_each(|harness| harness.deploy(&pack(primary_key, true)));
+                for harness in both.iter_mut() {
+                    harness.deploy(&pack(primary_key, true));
+                }
             }
             // The second database never finishes its backfill, so its rules read the source table.
             steps += usize::from(backfill(&mut both[0].0, 2));
@@ -114,7 +117,9 @@ fn copies_match_source_and_preserve_answers() {
         assert!((50..400).contains(&steps), "{steps} backfill steps");
         assert_eq!(both.each_ref().map(|it| derived_tables(&it.0).len()), [3, 3]);
         assert!(backfill(&mut both[1].0, 1));
-        (700..800).for_each(|seed| drop(random_call(&mut both[0].0, seed, true)));
+        for seed in 700..800 {
+            drop(random_call(&mut both[0].0, seed, true));
+        }
         assert_copies_match(&both[0].0);
     }
 }
@@ -133,7 +138,9 @@ fn order_is_preserved_for_any_number_of_equal_timestamps() {
 fn copies_follow_schema_changes_and_erasure() {
     let mut harness = Harness::new(&pack("", true));
     assert!(!backfill(&mut harness.0, 1), "an empty table needs no backfill");
-    (0..100).for_each(|seed| drop(random_call(&mut harness.0, seed, true)));
+    for seed in 0..100 {
+        drop(random_call(&mut harness.0, seed, true));
+    }
     for (change, is_rebuilt) in [
         ("ADD COLUMN note VARCHAR(4) DEFAULT 'x' BEFORE device", false),
         ("DROP COLUMN note", false),

@@ -89,8 +89,8 @@ fn limit_matches_on_arithmetic_overflow() {
     ] {
         // Large rule sets use the rule index, while small ones are evaluated sequentially.
         for others in [0, 30] {
-            let others = Vec::from_iter((0..others).map(|number| format!("size == -{number}")));
-            let conditions = Vec::from_iter([&limit].into_iter().chain(&others).map(String::as_str));
+            let others: Vec<_> = (0..others).map(|number| format!("size == -{number}")).collect();
+            let conditions: Vec<_> = [&limit].into_iter().chain(&others).map(String::as_str).collect();
             let mut database = running(&pack_of(&conditions));
             let last = sizes.iter().map(|size| decide(&mut database, *size)).last();
             assert_eq!(last, Some(("STOP".to_string(), too_large.clone())), "{limit}");
@@ -644,7 +644,8 @@ fn missing_event_value_is_unknown_even_if_history_also_lacks_it() {
             let result = database.call("things", [&[1_i64.into(), Value::Null], &values[..]].concat());
             result.unwrap().get::<String>("action")
         };
-        let (none, all) = ([const { Value::Null }; 3], [1_i64.into(), 1_i64.into(), "a".into()]);
+        let none = [const { Value::Null }; 3];
+        let all = [1_i64.into(), 1_i64.into(), "a".into()];
         assert_eq!([none.clone(), none, all].map(&mut action), ["PASS", "PASS", "STOP"], "{condition}");
     }
 }

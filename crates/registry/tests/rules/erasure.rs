@@ -9,7 +9,8 @@ use tollgate_schema::{catalog::PackDef, value::Value};
 impl Harness {
     /// Erases the `(entity, key)` in `subject`, and returns the tables that had matching rows.
     pub(super) fn erase(&mut self, pack: &PackDef, subject: (&str, &str)) -> Vec<String> {
-        let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
+        let snapshots = self.0.read_snapshots();
+        let policies = self.0.registry().policies();
         let found = erasure::search(
             &HistorySnapshot::new(&snapshots, small_scratch()),
             policies,
@@ -73,7 +74,8 @@ fn erase_after(change: impl FnOnce(&mut PackDef)) {
 
 #[test]
 fn erasing_a_payee_keeps_the_payer_rows() {
-    let (mut schema, mut files) = (String::new(), Vec::new());
+    let mut schema = String::new();
+    let mut files = Vec::new();
     for (table, key) in [("notes", "payer"), ("receipts", "payee"), ("transfers", "payer")] {
         schema += &format!(
             "CREATE TABLE {table} (payer INTEGER NOT NULL, payee INTEGER NOT NULL, at TIMESTAMP NOT NULL);

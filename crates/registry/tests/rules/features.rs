@@ -142,7 +142,8 @@ fn explanation_cites_the_score_formula_if_no_rule_matched() {
     let mut harness = Harness::new(&pack(&format!("[score]\nvalue = 'cents * 2'\n{LEVELS}"), &[]));
     call(&mut harness, "Pay", 1, Some(40));
     let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
-    let (decision, registry) = (StoredDecision::read(&rows[0]).unwrap(), harness.0.registry());
+    let decision = StoredDecision::read(&rows[0]).unwrap();
+    let registry = harness.0.registry();
     let policy = registry.policies().get("wallet", "Pay").unwrap();
     let explained = json!(explanation::explain(&[0; 16], &decision, policy));
     assert_eq!(explained["sentence"], "BLOCK, score 80: the score comes from cents * 2.");
@@ -156,9 +157,11 @@ fn explanation_masks_only_personal_features() {
     let (_, warnings) = check_pack(&Registry::new(), &pack).unwrap();
     assert!(warnings.iter().any(|it| it.message.contains("PAID.MEAN stores it unmasked")), "{warnings:?}");
     let mut harness = Harness::new(&pack);
-    (1..3).for_each(|id| drop(call(&mut harness, "Pay", id, Some(id))));
-    let (rows, registry) =
-        (harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION"), harness.0.registry());
+    for id in 1..3 {
+        drop(call(&mut harness, "Pay", id, Some(id)));
+    }
+    let rows = harness.0.table("TOLLGATE_DECISIONS").column::<Vec<u8>>("DECISION");
+    let registry = harness.0.registry();
     let last = rows.iter().map(|row| StoredDecision::read(row).unwrap()).max_by_key(|it| it.at_us).unwrap();
     let mut explained =
         json!(explanation::explain(&[0; 16], &last, registry.policies().get("wallet", "Pay").unwrap()));

@@ -49,7 +49,9 @@ fn resumed_run_evaluates_each_entity_once() {
         [[rule]]\nname = 'further'\nwhen = 'wallet.tier == 2'\nset = { \"wallet.tier\" = 1 }";
     let known_fraud = "when = 'wallet.spends.exists(s, s.label in [\"fraud\", \"chargeback\"])'\nset = { \"wallet.tier\" = 0 }";
     let Harness(mut database) = Harness::new(&wallet_with(&[(known_fraud, steps_down)]));
-    (0..50).for_each(|wallet| drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap()));
+    for wallet in 0..50 {
+        drop(database.call("WALLETS.upsert", (wallet.to_string(), 3)).unwrap());
+    }
     let nightly = database.registry().policies().get("wallet", "nightly").unwrap().clone();
     let mut run = |period_us, steps_max| {
         let steps = schedules::steps(
@@ -132,7 +134,9 @@ fn verdict_replaces_a_cleared_label() {
     harness.label("label", "1".to_string(), "chargeback");
     harness.0.call_system(&Label { policy: spends(), column: None, labels }).unwrap();
     assert_eq!(harness.0.table("spends").column::<String>("label"), ["none"]);
-    let (id, verdict, reviewer) = (Some("1".to_string()), Some("fraud".to_string()), "ann".to_string());
+    let id = Some("1".to_string());
+    let verdict = Some("fraud".to_string());
+    let reviewer = "ann".to_string();
     let state = ReviewState::Closed;
     harness
         .0
@@ -146,7 +150,8 @@ fn verdict_replaces_a_cleared_label() {
 #[test]
 fn late_event_alerts_match_the_reference_model() {
     const STEP_US: i64 = 25_000_000;
-    let (mut random, mut harness) = (StdRng::seed_from_u64(1), Harness::new(&wallet_with(&[])));
+    let mut random = StdRng::seed_from_u64(1);
+    let mut harness = Harness::new(&wallet_with(&[]));
     let mut expected = Vec::new();
     for wallet in 0..40 {
         // Each spend's time step, and the number of preceding spends in its window so far.
@@ -178,7 +183,8 @@ fn id_reused_after_its_decision_expired_earns_points_again() {
         harness.spend("w", "1", cents, "d");
         let id = harness.0.registry().policies().get("wallet", "spends").unwrap().event.decision_id("1");
         let catalog = harness.0.catalog();
-        let (table, id) = (catalog.find("TOLLGATE_DECISIONS").unwrap(), Value::Varbinary(id.to_vec()));
+        let table = catalog.find("TOLLGATE_DECISIONS").unwrap();
+        let id = Value::Varbinary(id.to_vec());
         dynamic::delete(harness.0.partition_of("w").store_mut(), table, &[id]).unwrap();
     }
     assert_eq!(harness.0.table("TOLLGATE_LEDGERS").column::<i64>("points"), [10, 10]);

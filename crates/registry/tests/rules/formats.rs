@@ -51,7 +51,9 @@ fn token(number: &str) -> String {
 
 fn bank_with(from: &str, to: &str) -> PackDef {
     let mut pack = pack("bank");
-    pack.files.iter_mut().for_each(|(_, text)| *text = text.replace(from, to));
+    for (_, text) in pack.files.iter_mut() {
+        *text = text.replace(from, to);
+    }
     pack
 }
 
@@ -69,9 +71,11 @@ impl Bank {
 
     /// Processes a message and returns its events and the encoded response.
     fn send(&mut self, bytes: &[u8]) -> Result<(Vec<Vec<Value>>, Vec<u8>), MessageError> {
-        let (policy, endpoint) = (&*self.policy, self.policy.trigger.http.as_ref().unwrap());
+        let policy = &*self.policy;
+        let endpoint = self.policy.trigger.http.as_ref().unwrap();
         let message = endpoint.format.read(bytes, &endpoint.inputs, policy.event.fields())?;
-        let (mut events, mut responses) = (Vec::new(), Vec::new());
+        let mut events = Vec::new();
+        let mut responses = Vec::new();
         for event in &message.events {
             let event =
                 prepare::parameters(&policy.event, &policy.trigger, Some(&TokenKey::for_test_cases()), event)
@@ -116,7 +120,8 @@ fn stolen_card_is_declined_and_its_reversal_accepted() {
     for (writer, format, _) in WRITERS {
         let mut bank = Bank::new(&bank_with("iso8583", format), "Authorize");
         bank.database.add_to_list("stolen_cards", &[token(PAN)]).unwrap();
-        let (mut events, mut responses) = (Vec::new(), String::new());
+        let mut events = Vec::new();
+        let mut responses = String::new();
         for message in card_messages(writer, format) {
             let (event, response) = bank.send(&message).unwrap();
             events.extend(event);
@@ -139,7 +144,8 @@ fn authorization(fields: &[(u32, &str)]) -> String {
 fn terminal_messages_fall_back_to_tracks_and_local_time() {
     let mut bank = Bank::new(&pack("bank"), "Authorize");
     let mut event = |fields: &[(u32, &str)]| bank.send(authorization(fields).as_bytes()).unwrap().0.remove(0);
-    let (card, time) = ((2, "164111111111111111"), (7, "0302101500"));
+    let card = (2, "164111111111111111");
+    let time = (7, "0302101500");
     let plain = event(&[card, time]);
     assert_eq!(event(&[(35, "214111111111111111=3012"), time]), plain);
     assert_eq!(event(&[(45, "26B4111111111111111^A/B^3012"), time]), plain);
@@ -156,8 +162,8 @@ fn accounts_without_iban_are_identified_by_bank_and_number() {
     let mut bank = Bank::new(&pack("bank"), "ScreenTransfer");
     let mut debtor_and_id = |bic: &str| {
         let xml = fixture("pain.001.001.03.xml");
-        let (before, after) =
-            (xml.split_once("<DbtrAcct>").unwrap().0, xml.split_once("</DbtrAgt>").unwrap().1);
+        let before = xml.split_once("<DbtrAcct>").unwrap().0;
+        let after = xml.split_once("</DbtrAgt>").unwrap().1;
         let xml = format!(
             "{before}<DbtrAcct><Id><Othr><Id>12-34</Id></Othr></Id></DbtrAcct>\
              <DbtrAgt><FinInstnId><BIC>{bic}</BIC></FinInstnId></DbtrAgt>{after}"
@@ -172,7 +178,8 @@ fn accounts_without_iban_are_identified_by_bank_and_number() {
 
 #[test]
 fn token_in_place_of_a_number_is_not_normalized() {
-    let (mut database, iban) = (super::database("bank"), "DE89370400440532013000");
+    let mut database = super::database("bank");
+    let iban = "DE89370400440532013000";
     for debtor in [iban, &token(iban)] {
         database.call("ScreenTransfer", (debtor, "1", "e", 5, "EUR")).unwrap();
     }
@@ -225,7 +232,8 @@ fn each_transaction_gets_its_own_event_and_status() {
 
 #[test]
 fn hostile_xml_error_names_the_element() {
-    let (xml, mut bank) = (fixture("pain.001.001.03.xml"), Bank::new(&pack("bank"), "ScreenTransfer"));
+    let xml = fixture("pain.001.001.03.xml");
+    let mut bank = Bank::new(&pack("bank"), "ScreenTransfer");
     for (from, to, expected) in [
         (
             "<Document",

@@ -62,7 +62,8 @@ impl Shop {
     }
 
     fn import(&mut self, Payment { id, customer, day, live, replayed }: Payment, fraud_on: i64) -> RowStatus {
-        let (at_us, label_known_us) = (self.time(day), Some(self.time(fraud_on)));
+        let at_us = self.time(day);
+        let label_known_us = Some(self.time(fraud_on));
         let mut values = [customer, id, live, replayed, 0].map(Value::BigInt).to_vec();
         values.insert(1, Value::Timestamp(at_us));
         let event = PastEvent { values, at_us, label: Some("fraud".into()), label_known_us, action: None };
@@ -102,7 +103,8 @@ impl Shop {
     fn backtest(&self, candidate: Option<&PackDef>) -> Result<Json, Abort> {
         let registry = self.database.registry();
         let change = candidate.map(|pack| SchemaChange::by_pack(registry, pack, 0).unwrap().0);
-        let (active, candidate) = (registry.policies(), change.as_ref().map(SchemaChange::after));
+        let active = registry.policies();
+        let candidate = change.as_ref().map(SchemaChange::after);
         let backtest = Backtest {
             pack: "p",
             active,
@@ -134,14 +136,17 @@ fn import_computes_the_columns_that_read_only_the_event() {
 fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
     const STEPS: usize = 240;
     for (seed, entity) in [(0, "u"), (1, "s"), (2, "u")] {
-        let (random, mut shop) = (&mut StdRng::seed_from_u64(seed), Shop::new(&counting(entity, "live", "")));
+        let random = &mut StdRng::seed_from_u64(seed);
+        let mut shop = Shop::new(&counting(entity, "live", ""));
         let events = [(); STEPS].map(|()| (random.random_range(0..4), random.random_range(0..50_i64)));
         let is_imported = |step: usize| step.is_multiple_of(2);
         // An import labels its own event. A live decision is followed by a label for any event so far.
-        let labels = Vec::from_iter((0..STEPS).map(|step| {
-            let event = if is_imported(step) { step } else { random.random_range(0..=step) };
-            (event, events[event].1 + random.random_range(0..12), is_imported(step) || random.random())
-        }));
+        let labels: Vec<_> = (0..STEPS)
+            .map(|step| {
+                let event = if is_imported(step) { step } else { random.random_range(0..=step) };
+                (event, events[event].1 + random.random_range(0..12), is_imported(step) || random.random())
+            })
+            .collect();
         let order = |step: usize| (if is_imported(step) { events[step].1 } else { i64::MAX }, step);
         for (step, &(customer, day)) in events.iter().enumerate() {
             let counts = |other: usize, labels: &[(usize, i64, bool)]| {
@@ -151,8 +156,8 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
             let live = (0..step).filter(|other| counts(*other, &labels[..step])).count() as i64;
             let replayed =
                 (0..STEPS).filter(|it| order(*it) < order(step) && counts(*it, &labels)).count() as i64;
-            let (payment, (event, known, is_fraud)) =
-                (Payment { id: step as i64, customer, day, live, replayed }, labels[step]);
+            let payment = Payment { id: step as i64, customer, day, live, replayed };
+            let (event, known, is_fraud) = labels[step];
             if is_imported(step) {
                 assert_eq!([(); 2].map(|()| shop.import(payment, known)), [Imported, Duplicate]);
             } else {
@@ -171,7 +176,8 @@ fn decisions_and_backtests_see_the_labels_known_at_the_event_time() {
 
 #[test]
 fn corrections_apply_and_survive_a_repeated_import() {
-    let (mut shop, payment) = (Shop::new(&counting("u", "live", "")), Payment::default());
+    let mut shop = Shop::new(&counting("u", "live", ""));
+    let payment = Payment::default();
     shop.import(payment, 7);
     shop.expect(10, 1);
     shop.import(payment, 14);
@@ -194,7 +200,8 @@ fn corrections_apply_and_survive_a_repeated_import() {
 
 #[test]
 fn loaded_rows_are_reported_until_an_import_adopts_them() {
-    let (pack, payment) = (counting("u", "live", ""), Payment::default());
+    let pack = counting("u", "live", "");
+    let payment = Payment::default();
     let mut shop = Shop::new(&pack);
     shop.database.call("E.insert", (0, Value::Timestamp(shop.time(0)), 0, 0, 0, 0, "PASS", "fraud")).unwrap();
     assert!(shop.backtest(Some(&pack)).unwrap_err().to_string().contains("rules import"));

@@ -63,15 +63,15 @@ fn calls_and_typed_values_produce_the_same_events_and_errors() {
         ("c,,5", "last4 (position 1): must not be NULL"),
         ("c,3,5,,,a-very-long-shop", "card (position 4): the computed value does not fit"),
     ] {
-        let values =
-            Vec::from_iter(fields.split(',').map(|it| if it.is_empty() { Value::Null } else { it.into() }));
+        let values: Vec<_> =
+            fields.split(',').map(|it| if it.is_empty() { Value::Null } else { it.into() }).collect();
         let called = database.call("Order", values.clone());
         let actual = match prepare::values(&policy.event, None, values, 0) {
             Ok((event, _)) => {
                 called.unwrap();
                 let is_stored = |row: &Vec<Value>| [2, 4, 3, 5, 0, 6].map(|it| row[it].clone()) == event[..6];
                 assert!(database.table("orders").rows.iter().any(is_stored), "{fields}");
-                Vec::from_iter(event[..6].iter().map(Value::to_string)).join(" ")
+                event[..6].iter().map(Value::to_string).collect::<Vec<_>>().join(" ")
             }
             Err(error) => {
                 assert!(called.unwrap_err().to_string().contains(&error.to_string()), "{error}");
@@ -157,8 +157,8 @@ fn only_near_misses_of_missing_fields_warn() {
         }
     };
     for name in ["eMail", "e_mail", "emial", "mail", "emaul", "emails"] {
-        let (more, text) =
-            (format!(r#""last4": 1}}, "x": 1, "{name}": 1"#), "unknown field; did you mean email?");
+        let more = format!(r#""last4": 1}}, "x": 1, "{name}": 1"#);
+        let text = "unknown field; did you mean email?";
         assert_eq!(read(UnknownFields::Warn, &more), format!("{name}: {text}"));
         assert_eq!(read(UnknownFields::Reject, &more), format!("error {name}: {text}"));
         assert_eq!(read(UnknownFields::Ignore, &more), "");

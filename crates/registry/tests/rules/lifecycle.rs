@@ -101,7 +101,7 @@ impl Node {
     }
 
     fn topics_execute(&self, procedure: &str) -> bool {
-        let sources = Vec::from_iter(self.store.catalog().topics.iter().map(|topic| &topic.source));
+        let sources: Vec<_> = self.store.catalog().topics.iter().map(|topic| &topic.source).collect();
         sources == [&TopicSource::Procedure(procedure.to_string()); 2]
     }
 }
@@ -125,8 +125,10 @@ fn startup_compares_new_files_with_the_latest_deployment() {
 
 #[test]
 fn rollback_restores_topics_but_not_tables() {
-    let (first, second) = (version(5, 60, "First"), version(5, 1, "Second"));
-    let (other_rule, other_topic) = (version(6, 60, "First"), version(5, 60, "Third"));
+    let first = version(5, 60, "First");
+    let second = version(5, 1, "Second");
+    let other_rule = version(6, 60, "First");
+    let other_topic = version(5, 60, "Third");
     for (next, ttl_days, procedure) in
         [(&other_rule, 1, "First"), (&other_topic, 60, "Third"), (&second, 1, "Second")]
     {
@@ -146,7 +148,8 @@ fn rollback_restores_topics_but_not_tables() {
 
 #[test]
 fn manual_ttl_survives_a_version_without_the_table() {
-    let (first, mut second) = (version(5, 30, "First"), version(6, 30, "First"));
+    let first = version(5, 30, "First");
+    let mut second = version(6, 30, "First");
     second.files[0].1.clear();
     let mut node = Node::with(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
@@ -181,7 +184,8 @@ fn startup_does_not_reapply_rolled_back_files() {
 
 #[test]
 fn edited_files_preserve_demotions_and_post_rollback_tables() {
-    let (first, mut commented) = (version(5, 60, "Score"), version(5, 60, "Score"));
+    let first = version(5, 60, "Score");
+    let mut commented = version(5, 60, "Score");
     commented.files[1].1 += "# Only this is new.";
     let guard = model::Guard { per_million: 1, until_us: 0, is_demoted: true };
     let demoted = guards::ByRule::from([("things".to_string(), [("r0".to_string(), guard)].into())]);
@@ -202,7 +206,8 @@ fn edited_files_preserve_demotions_and_post_rollback_tables() {
 
 #[test]
 fn skipped_files_add_their_columns_after_the_pack_is_dropped() {
-    let (first, mut wider) = (version(5, 30, "Score"), version(6, 30, "Score"));
+    let first = version(5, 30, "Score");
+    let mut wider = version(6, 30, "Score");
     wider.files[0].1 = wider.files[0].1.replacen(") USING", ", weight INTEGER) USING", 1);
     let mut node = Node::with(&first);
     node.change(SchemaChange::by_ddl, "ALTER TABLE things ALTER USING TTL 400 DAYS ON COLUMN at");
@@ -217,7 +222,8 @@ fn skipped_files_add_their_columns_after_the_pack_is_dropped() {
 
 #[test]
 fn shadow_is_validated_like_a_deployment() {
-    let (first, mut invalid) = (version(5, 30, "Score"), version(5, 30, "Score"));
+    let first = version(5, 30, "Score");
+    let mut invalid = version(5, 30, "Score");
     invalid.files[1].1 = invalid.files[1].1.replace("size > 5", "at > now - duration('1y')");
     let error = Node::with(&first).shadow(&invalid).unwrap_err().to_string();
     let deployed = check_pack(&Registry::new(), &invalid).map(drop).unwrap_err().remove(0);
@@ -404,8 +410,8 @@ fn topic_ownership_survives_shadows_and_versions_without_the_topic() {
 #[test]
 fn startup_adopts_an_identical_unowned_topic() {
     let with_side = |ddl: &str| with_ddl(edited("", "", ""), ddl);
-    let (plain, partitioned) =
-        (with_side("CREATE OPAQUE TOPIC side;"), with_side("CREATE OPAQUE PARTITIONED TOPIC side;"));
+    let plain = with_side("CREATE OPAQUE TOPIC side;");
+    let partitioned = with_side("CREATE OPAQUE PARTITIONED TOPIC side;");
     let mut node = Node::with(&edited("", "", ""));
     node.change(SchemaChange::by_ddl, "CREATE OPAQUE TOPIC side");
     node.change(SchemaChange::by_pack, &plain);

@@ -39,7 +39,8 @@ fn alter(database: &mut Database, ddl: &str) {
 
 /// Returns whether each decision, label and review row will have expired `time_us` from now.
 fn expired_after(database: &mut Database, time_us: i64) -> Vec<bool> {
-    let (registry, cutoff_us) = (database.registry().bind(database.catalog()), database.now_us + time_us);
+    let registry = database.registry().bind(database.catalog());
+    let cutoff_us = database.now_us + time_us;
     let tx = database.partition_of(1);
     let store = tx.store();
     let expired_in = |name: &str| {

@@ -71,7 +71,8 @@ fn database(name: &str) -> Database {
 fn bundled_pack_test_cases_pass() {
     for name in ["wallet", "payments", "bonus", "cards", "cards_tuned", "catalogue", "shop"] {
         let outcomes = {
-            let (pack, registry) = (pack(name), Registry::new());
+            let pack = pack(name);
+            let registry = Registry::new();
             let (registry, found) = check_pack(&registry, &pack).unwrap();
             assert_eq!(found, []);
             pack_tests::run(&registry, &pack).unwrap_or_else(|error| panic!("{error}"))
@@ -204,7 +205,8 @@ fn stored_decision_survives_column_reordering() {
     assert_eq!(decision.event_for(&now), [vec![Value::Null], event].concat());
     // The fast paths must agree with `event_for`, even for values that no longer fit their column type.
     let mut retyped = decision.clone();
-    (retyped.event[0], retyped.event[2]) = (Value::from("x".repeat(5_000).as_str()), Value::from(5_i32));
+    retyped.event[0] = Value::from("x".repeat(5_000).as_str());
+    retyped.event[2] = Value::from(5_i32);
     for (table, decision) in [(&before, &decision), (&now, &decision), (&before, &retyped)] {
         let mut fitted = decision.clone();
         fitted.adapt_to(table);
@@ -343,7 +345,7 @@ fn misspelled_action_warns() {
         let mut pack = pack_of(&["size > 5"]);
         pack.files[1].1 = pack.files[1].1.replace("STOP", action) + more;
         let (_, found) = check_pack(&Registry::new(), &pack).unwrap_or_else(|found| panic!("{found:?}"));
-        Vec::from_iter(found.into_iter().map(|diagnostic| diagnostic.message))
+        found.into_iter().map(|diagnostic| diagnostic.message).collect::<Vec<_>>()
     };
     let expected = "action REFUES looks misspelled; did you mean REFUSE? If not, declare it in [actions]";
     assert_eq!(warnings("REFUES", ""), [expected]);
@@ -415,7 +417,8 @@ fn failure_of(body: &str, events: &[(&str, &str, &str)]) -> String {
 
 #[test]
 fn test_case_supports_late_and_simultaneous_events() {
-    let (pass, stop) = ("action = 'PASS'", "action = 'STOP'");
+    let pass = "action = 'PASS'";
+    let stop = "action = 'STOP'";
     let events = [("10:00", "", pass), ("10:00", "", stop), ("11:00", "", pass), ("08:00", "", pass)];
     assert_eq!(failure_of(", at = 'at'", &events), "");
     assert!(failure_of("", &[events[0], events[3]]).starts_with("event 2: events must be in time order"));

@@ -119,7 +119,8 @@ fn model_scores_use_the_event_and_its_history() {
 #[test]
 fn explanation_shows_the_stored_scores() {
     let policy = format!("{POLICY}[models.second]\nfile = 'FILE'\ninputs = ['1', '2', 'fraud', 'true']");
-    let (first, other) = (pack("xgboost_classifier.onnx", &policy), pack("forest_classifier.onnx", &policy));
+    let first = pack("xgboost_classifier.onnx", &policy);
+    let other = pack("forest_classifier.onnx", &policy);
     let mut database = Database::new(Registry::new().pack(&first).unwrap());
     let row = [Some(18_000.0), None, None, Some(1.0)];
     pay(&mut database, 1, row);
@@ -142,7 +143,9 @@ fn explanation_shows_the_stored_scores() {
 #[test]
 fn a_personal_input_is_masked() {
     let mut pack = pack("xgboost_classifier.json", POLICY);
-    pack.files.iter_mut().for_each(|(_, text)| *text = text.replace("cents BIGINT", "cents BIGINT PERSONAL"));
+    for (_, text) in pack.files.iter_mut() {
+        *text = text.replace("cents BIGINT", "cents BIGINT PERSONAL");
+    }
     let mut database = Database::new(Registry::new().pack(&pack).unwrap());
     pay(&mut database, 1, [Some(777.0); 4]);
     let registry = database.registry();
@@ -239,7 +242,8 @@ fn default_inputs_reproduce_the_samples_and_are_explained() {
         ("forest_classes.onnx", "class = 2", "sampled_shapley"),
     ] {
         let pack = zoo_pack(file, options);
-        let (mut database, mut scores) = (Database::new(Registry::new().pack(&pack).unwrap()), Vec::new());
+        let mut database = Database::new(Registry::new().pack(&pack).unwrap());
+        let mut scores = Vec::new();
         for line in pack.files.iter().find(|(name, _)| name.ends_with(".csv")).unwrap().1.lines().skip(1) {
             let (cells, score) = line.rsplit_once(',').unwrap();
             let cells = cells.split(',').chain(["", ""]).take(6).enumerate().map(|cell| match cell {
@@ -249,10 +253,11 @@ fn default_inputs_reproduce_the_samples_and_are_explained() {
                 (_, number) => Value::Float(number.parse().unwrap()),
             });
             database.now_us += 1;
-            database.call("Pay", Vec::from_iter([Value::BigInt(1)].into_iter().chain(cells))).unwrap();
+            database.call("Pay", [Value::BigInt(1)].into_iter().chain(cells).collect::<Vec<_>>()).unwrap();
             scores.push(score.parse().ok());
         }
-        let (registry, explained) = (database.registry(), explanations(&database, &pack));
+        let registry = database.registry();
+        let explained = explanations(&database, &pack);
         let registry = registry.bind(registry.catalog().clone());
         assert_eq!(explained.len(), scores.len());
         for (mut explained, expected) in explained.into_iter().zip(scores) {

@@ -55,7 +55,9 @@ pub(super) fn wallet_with(changes: &[(&str, &str)]) -> PackDef {
     pack.files.retain(|(name, _)| !name.ends_with(tollgate_rules::TEST_SUFFIX));
     for (from, to) in [event_time].iter().chain(changes) {
         assert!(pack.files.iter().any(|(_, text)| text.contains(from)), "{from}");
-        pack.files.iter_mut().for_each(|(_, text)| *text = text.replace(from, to));
+        for (_, text) in pack.files.iter_mut() {
+            *text = text.replace(from, to);
+        }
     }
     pack
 }
@@ -106,7 +108,8 @@ impl Harness {
     }
 
     pub(super) fn suppress(&mut self, holder: &str, rules: &[&str]) -> Result<SuppressionReceipt, Abort> {
-        let (holder, rules) = (holder.to_string(), rules.iter().map(|rule| rule.to_string()).collect());
+        let holder = holder.to_string();
+        let rules = rules.iter().map(|rule| rule.to_string()).collect();
         self.0.call_system(&Suppress {
             policy: spends(),
             holder,
@@ -123,8 +126,8 @@ impl Harness {
         let random = &mut StdRng::seed_from_u64(seed);
         for step in steps {
             self.0.now_us += [1_000, MINUTE_US / 10, MINUTE_US, 120 * MINUTE_US][random.random_range(0..4)];
-            let (now_us, earlier) =
-                (self.0.now_us, random.random_range(step.saturating_sub(30)..=step).to_string());
+            let now_us = self.0.now_us;
+            let earlier = random.random_range(step.saturating_sub(30)..=step).to_string();
             let [wallet, payee, device] =
                 ["w", "w", "d"].map(|kind| format!("{kind}{}", random.random_range(0..8)));
             match random.random_range(0..30) {
@@ -178,7 +181,8 @@ impl Harness {
 
     pub(super) fn backtest(&self, candidate: Option<&PackDef>, since_us: i64) -> Json {
         let change = candidate.map(|pack| SchemaChange::by_pack(self.0.registry(), pack, 0).unwrap().0);
-        let (active, candidate) = (self.0.registry().policies(), change.as_ref().map(SchemaChange::after));
+        let active = self.0.registry().policies();
+        let candidate = change.as_ref().map(SchemaChange::after);
         let backtest = Backtest {
             pack: "wallet",
             active,
@@ -193,7 +197,8 @@ impl Harness {
     }
 
     pub(super) fn report(&self) -> Json {
-        let (snapshots, policies) = (self.0.read_snapshots(), self.0.registry().policies());
+        let snapshots = self.0.read_snapshots();
+        let policies = self.0.registry().policies();
         let result = report::run(
             &HistorySnapshot::new(&snapshots, small_scratch()),
             policies,
@@ -305,14 +310,16 @@ fn single_and_multi_partition_backtests_agree() {
 
 #[test]
 fn shadow_has_no_side_effects_and_report_matches_row_counts() {
-    let (pack, strict) = (wallet_with(&[]), wallet_with(&[("50000", "100")]));
+    let pack = wallet_with(&[]);
+    let strict = wallet_with(&[("50000", "100")]);
     let [mut plain, mut shadowed] = [&pack, &shadow::with(&pack, &strict.files)].map(Harness::new);
     plain.simulate(1, 0..600, true);
     shadowed.simulate(1, 0..600, true);
     for table in ["spends", "wallet_alerts", "tollgate_ledgers", "tollgate_lists", "tollgate_reviews"] {
         assert_eq!(plain.0.table(table), shadowed.0.table(table));
     }
-    let (report, rows) = (shadowed.report(), shadowed.0.table("spends").rows);
+    let report = shadowed.report();
+    let rows = shadowed.0.table("spends").rows;
     let frauds = || rows.iter().filter(|row| row[8] == Value::from("fraud"));
     let caught: Vec<i64> =
         frauds().filter(|row| row[7] != Value::from("PASS")).filter_map(|row| row[2].as_integer()).collect();
@@ -373,7 +380,8 @@ fn unchanged_demoted_rule_is_ignored_in_backtest_and_shadow() {
     for (change, changed) in
         [(("a_day = 200", "a_day = 100"), json!(null)), (("50000", "40000"), json!("BLOCK"))]
     {
-        let (active, candidate) = (guards::with(wallet_with(&[]), &guards), wallet_with(&[change]));
+        let active = guards::with(wallet_with(&[]), &guards);
+        let candidate = wallet_with(&[change]);
         let mut harness = Harness::new(&shadow::with(&active, &candidate.files));
         assert_eq!(harness.spend("w", "1", 90_000, "d"), "PASS");
         assert_eq!(harness.report()["shadows"][0]["changes"][0]["to"], changed);
@@ -442,9 +450,9 @@ fn shadow_does_not_reset_a_guard() {
     let policy = |harness: &Harness| harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
     let mut monitor = GuardMonitor::new(policy(&harness));
     let is_demoted = |round: u32| {
-        (0..10).for_each(|number| {
+        for number in 0..10 {
             drop(harness.spend(&format!("w{round}{number}"), &format!("{round}{number}"), 90_000, "d"))
-        });
+        }
         harness.0.change(SchemaChange::by_shadow(harness.0.registry(), &pack, &pack.files, 0).unwrap());
         monitor.update_policy(policy(&harness));
         monitor.check(harness.0.now_us).is_some()
@@ -470,7 +478,8 @@ fn events_sharing_an_id_have_separate_reviews_and_labels() {
     assert!(harness.0.call("Spend.label", ("x", "fraud")).is_err());
     for (closed, wallet) in wallets.iter().enumerate() {
         let mut work = |id: Option<&str>, state, verdict: Option<&str>| {
-            let (id, verdict) = (id.map(str::to_string), verdict.map(str::to_string));
+            let id = id.map(str::to_string);
+            let verdict = verdict.map(str::to_string);
             let work =
                 ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
             let result = harness.0.call_system(&work);
@@ -507,7 +516,8 @@ fn omitted_value_uses_its_default_on_retry() {
 fn revoked_points_do_not_count_toward_the_daily_limit() {
     let mut harness = Harness::new(&wallet_with(&[("decays = true", "most_a_day = 40")]));
     let give = |harness: &mut Harness| {
-        let (holding, points) = (heat("w"), 40);
+        let holding = heat("w");
+        let points = 40;
         let call =
             LedgerGive { holding, points, lasts_us: None, reason: None, author: None, idempotency_key: None };
         harness.0.call_system(&call).map(drop).map_err(|error| error.to_string())
@@ -547,7 +557,8 @@ fn explanation_lists_side_effects() {
     let mut remarks = |id: &str, cents: i64| {
         harness.spend("w", id, cents, "d");
         let policy = harness.0.registry().policies().get("wallet", "spends").unwrap().clone();
-        let (id, partition) = (policy.event.decision_id(id), harness.0.partition_of("w"));
+        let id = policy.event.decision_id(id);
+        let partition = harness.0.partition_of("w");
         let stored = system_tables::decision_in(&policy.event, &policy.sources, partition.store(), &id)
             .unwrap()
             .unwrap();
@@ -712,7 +723,9 @@ fn misspelled_fraud_verdict_is_rejected() {
         [("fruad", false), ("chargebak", false), ("Fraud", true), ("nochargeback", true)]
     {
         harness.spend(word, word, 1, "d");
-        let (id, verdict, state) = (Some(word.to_string()), Some(word.to_string()), ReviewState::Closed);
+        let id = Some(word.to_string());
+        let verdict = Some(word.to_string());
+        let state = ReviewState::Closed;
         let work = ReviewWork { policy: spends(), id, state, reviewer: "ann".into(), verdict, note: None };
         assert_eq!(harness.0.call_system(&work).is_ok(), is_accepted, "{word}");
     }

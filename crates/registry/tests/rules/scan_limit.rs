@@ -40,7 +40,8 @@ fn the_action_beyond_the_limit_follows_the_policy() {
         load(&mut database, 101);
         assert_eq!(explained(&mut database, 1).0.evaluation.action, expected, "{conditions:?} {edits:?}");
     };
-    let (hold, accept) = (("'PASS'", "'PASS', past_scan_limit = 'HOLD'"), ("'STOP'", "'PASS'"));
+    let hold = ("'PASS'", "'PASS', past_scan_limit = 'HOLD'");
+    let accept = ("'STOP'", "'PASS'");
     check(&[SCAN], &[hold], "HOLD");
     check(&[SCAN], &[("'PASS'", "'PASS', past_scan_limit = 'OK'")], "OK");
     check(&[SCAN, "size == 1"], &[hold], "STOP");

@@ -118,7 +118,8 @@ struct World {
 
 impl World {
     fn new(seed: u64) -> World {
-        let (database, random) = (operations::Harness::new(&pack()).0, StdRng::seed_from_u64(seed));
+        let database = operations::Harness::new(&pack()).0;
+        let random = StdRng::seed_from_u64(seed);
         World { database, disks: Default::default(), random, events: Vec::new() }
     }
 
@@ -136,13 +137,15 @@ impl World {
 
     /// Decides an event, or imports it at the given time.
     fn add(&mut self, flags: i64, keys: [i64; 3], imported_us: Option<i64>) {
-        let (name, number, currency) =
-            (self.pick(&POLICIES), self.events.len() as i64, self.pick(&["EUR", "USD"]));
-        let (cents, policy) = (self.pick(&[None, Some(number), Some(-3)]), self.policy(name));
+        let name = self.pick(&POLICIES);
+        let number = self.events.len() as i64;
+        let currency = self.pick(&["EUR", "USD"]);
+        let cents = self.pick(&[None, Some(number), Some(-3)]);
+        let policy = self.policy(name);
         // Decisions have odd times, and imports have even ones.
         self.database.now_us = self.database.next_us() | 1;
-        let (at_us, label) =
-            (imported_us.unwrap_or(self.database.now_us), imported_us.and(self.pick(&LABELS)));
+        let at_us = imported_us.unwrap_or(self.database.now_us);
+        let label = imported_us.and(self.pick(&LABELS));
         let sent_us = self.past_time().max(at_us - DAY_US / 2);
         let mut values = vec![Value::Timestamp(imported_us.unwrap_or(sent_us))];
         values.extend(
@@ -164,7 +167,8 @@ impl World {
         } else {
             self.database.call(name, values).unwrap();
         }
-        let (id, is_imported) = (policy.event.decision_id(&number.to_string()), imported_us.is_some());
+        let id = policy.event.decision_id(&number.to_string());
+        let is_imported = imported_us.is_some();
         self.events.push(Event {
             id,
             policy: name,
@@ -215,11 +219,12 @@ impl World {
     }
 
     fn change(&mut self) {
-        let (flags, keys) =
-            (self.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 7]), [4, 9, 30].map(|it| self.random.random_range(0..it)));
-        let (partition, number) =
-            (self.random.random_range(0..4), self.random.random_range(0..self.events.len()));
-        let (work, label) = (self.pick(&[8, 32, 100]), self.pick(&LABELS));
+        let flags = self.pick(&[0, 0, 0, 1, 1, 2, 3, 4, 7]);
+        let keys = [4, 9, 30].map(|it| self.random.random_range(0..it));
+        let partition = self.random.random_range(0..4);
+        let number = self.random.random_range(0..self.events.len());
+        let work = self.pick(&[8, 32, 100]);
+        let label = self.pick(&LABELS);
         match self.random.random_range(0..100) {
             0..45 => self.add(flags, keys, None),
             45..55 => self.database.now_us += self.pick(&[MINUTE_US / 3, 25 * MINUTE_US, DAY_US / 2]),
@@ -227,12 +232,16 @@ impl World {
             70..90 => _ = self.database.call_system_in(partition, &IndexStep { work }).unwrap(),
             90..93 => {
                 let at_us = floor(self.past_time(), MINUTE_US);
-                (0..self.pick(&[1, 2, 14])).for_each(|_| self.add(flags, keys, Some(at_us)));
+                for _ in 0..self.pick(&[1, 2, 14]) {
+                    self.add(flags, keys, Some(at_us));
+                }
             }
             93..97 => self.flush(partition),
             97 => {
                 let blocks = self.database.table("TOLLGATE_SEARCH_BLOCKS").rows;
-                blocks.iter().step_by(5).for_each(|row| self.delete("TOLLGATE_SEARCH_BLOCKS", &row[..2]));
+                for row in blocks.iter().step_by(5) {
+                    self.delete("TOLLGATE_SEARCH_BLOCKS", &row[..2]);
+                }
             }
             _ => {
                 self.index_all(work);
@@ -244,7 +253,9 @@ impl World {
 
     /// Reads all matches, restarting from the cursor at random. Also returns the total work.
     fn search(&mut self, filter: &Filter, limit: u32, work: u32) -> (Vec<Hit>, u32) {
-        let (mut merge, mut hits, mut total) = (Merge::new(4, None), Vec::new(), 0);
+        let mut merge = Merge::new(4, None);
+        let mut hits = Vec::new();
+        let mut total = 0;
         while let Some(cursor) = merge.cursor() {
             if self.random.random_ratio(1, 4) && hits.len() > 1 {
                 merge = Merge::new(4, Some(Position::parse(&cursor.to_string()).unwrap()));
@@ -262,7 +273,8 @@ impl World {
     }
 
     fn filter(&mut self) -> Filter {
-        let (all, times) = (Filter::default(), [self.past_time(), self.past_time()]);
+        let all = Filter::default();
+        let times = [self.past_time(), self.past_time()];
         Filter {
             from_us: self.pick(&[all.from_us, times[0].min(times[1])]),
             to_us: self.pick(&[all.to_us, times[0].max(times[1])]),
@@ -275,7 +287,8 @@ impl World {
     }
 
     fn check_search(&mut self) {
-        let (mut filter, types) = (self.filter(), self.pick(&[&ENTITIES[..1], &ENTITIES[1..2], &ENTITIES]));
+        let mut filter = self.filter();
+        let types = self.pick(&[&ENTITIES[..1], &ENTITIES[1..2], &ENTITIES]);
         let entities =
             types.iter().flat_map(|name| POLICIES.map(|policy| format!("p.{policy}.{name}"))).collect();
         filter.entity = self.sometimes(&["1", "2", "7"]).map(|key| EntityFilter { key, entities });
@@ -283,7 +296,8 @@ impl World {
         (filter.min_score, filter.max_score) = self
             .sometimes(&[(Some(30), Some(40)), (Some(55), None), (None, Some(0))])
             .unwrap_or((None, None));
-        let (limit, work) = (self.pick(&[3, 50]), self.pick(&[5, 60, 4096]));
+        let limit = self.pick(&[3, 50]);
+        let work = self.pick(&[5, 60, 4096]);
         let (hits, _) = self.search(&filter, limit, work);
         let matching = self.events.iter().filter(|event| !event.is_deleted && event.matches(&filter));
         let mut expected = Vec::from_iter(matching.map(|event| (event.at_us, event.id, event.label)));
@@ -296,7 +310,8 @@ impl World {
         let from_us = floor(self.past_time(), self.pick(&[MINUTE_US, DAY_US]));
         let interval_us = self.pick(&[1, 7, 60, 1440, 9000]) * MINUTE_US;
         let filter = Filter { from_us, to_us: from_us + 20 * interval_us - MINUTE_US, ..self.filter() };
-        let (by_rule, work) = (self.random.random() || filter.rule.is_some(), self.pick(&[10, 10_000]));
+        let by_rule = self.random.random() || filter.rule.is_some();
+        let work = self.pick(&[10, 10_000]);
         let mut differences = BTreeMap::<_, (i64, i128)>::new();
         let mut add = |start_us: i64, names: [&str; 4], is_fraud: Option<bool>, count: i64, amount: i128| {
             let sum = differences.entry((start_us, names.join(" "), is_fraud)).or_default();
@@ -304,8 +319,8 @@ impl World {
         };
         for event in self.events.iter().filter(|event| !event.is_imported && event.matches(&filter)) {
             let rules = event.rules().map(|it| it.0).filter(|name| filter.rule.iter().all(|it| it == name));
-            let (start_us, amount) =
-                (from_us + floor(event.at_us - from_us, interval_us), event.cents.unwrap_or(0));
+            let start_us = from_us + floor(event.at_us - from_us, interval_us);
+            let amount = event.cents.unwrap_or(0);
             let missing = (event.cents.is_none() && !by_rule).then_some(("", "cents"));
             let names = if by_rule { rules.collect() } else { vec![""] };
             for (currency, name) in names.into_iter().map(|name| (event.currency, name)).chain(missing) {
@@ -344,7 +359,9 @@ fn searches_and_totals_match_the_model() {
         let mut world = World::new(seed);
         world.add(0, [0; 3], None);
         for _ in 0..80 {
-            (0..5).for_each(|_| world.change());
+            for _ in 0..5 {
+                world.change();
+            }
             world.check_search();
             world.check_totals();
         }
@@ -360,11 +377,14 @@ fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
         world.add(flags, [number as i64 % 50, device, 0], None);
     }
     world.index_all(128);
-    (2..3000).step_by(30).chain([900]).for_each(|number| world.label(number, Some("fraud")));
+    for number in (2..3000).step_by(30).chain([900]) {
+        world.label(number, Some("fraud"));
+    }
     world.add(0, [0; 3], Some(world.events[1500].at_us - 1));
     world.label(3000, Some("fine"));
     world.index_all(128);
-    let (text, all) = (|text: &str| Some(text.to_string()), Filter::default);
+    let text = |text: &str| Some(text.to_string());
+    let all = Filter::default;
     let entities = POLICIES.map(|policy| format!("p.{policy}.device")).into();
     for (number, filter) in [
         (700, Filter { rule: text("a"), action: text("BLOCK"), ..all() }),
@@ -377,7 +397,8 @@ fn rare_combinations_need_no_scan_and_an_idle_indexer_writes_nothing() {
         assert_eq!(Vec::from_iter(hits.iter().map(|hit| hit.position.id)), [world.events[number].id]);
         assert!(work < 200, "{work} for {filter:?}");
     }
-    let marks = |world: &mut World| Vec::from_iter(world.database.stores_mut().iter().map(|it| it.mark()));
+    let marks =
+        |world: &mut World| world.database.stores_mut().iter().map(|it| it.mark()).collect::<Vec<_>>();
     let before = marks(&mut world);
     world.index_all(128);
     assert_eq!(marks(&mut world), before);

@@ -129,10 +129,12 @@ fn key_type_mismatch_is_rejected_in_packs_and_ddl() {
 
 /// Sets the timestamp of the events with key 1, as an `UPDATE` would.
 fn move_events(database: &mut Database, at_us: i64) {
-    let (catalog, mut tx) = (database.catalog(), database.partition_of(1));
+    let catalog = database.catalog();
+    let mut tx = database.partition_of(1);
     let id = catalog.find("e").unwrap();
     let changes = Vec::from_iter(tx.store().scan(id).map(|row| {
-        let (mut values, mut new) = (record::decode_row(catalog.table(id), row.row()), RowBuf::default());
+        let mut values = record::decode_row(catalog.table(id), row.row());
+        let mut new = RowBuf::default();
         values[1] = Value::Timestamp(at_us);
         record::encode_row(catalog.table(id), &values, 0, &mut new.fixed, &mut new.tail).unwrap();
         RowChange { old: row.row().to_buf(), new: Some(new) }
@@ -148,8 +150,8 @@ fn label_finds_its_event_with_any_index_and_id_type() {
             seen TIMESTAMP DEFAULT NOW NOT NULL, label VARCHAR(8), action VARCHAR(8) NOT NULL{rest}"
         )
     };
-    let (partitioning, in_order) =
-        ("); PARTITION TABLE e ON COLUMN k;", "CREATE INDEX in_order ON e (k, at);");
+    let partitioning = "); PARTITION TABLE e ON COLUMN k;";
+    let in_order = "CREATE INDEX in_order ON e (k, at);";
     let by_seen = format!("{partitioning} CREATE INDEX by_seen ON e (k, seen);");
     let event = "id = 'id', label = 'label'";
     for (id_type, id, rest) in [
@@ -207,7 +209,8 @@ fn layouts_that_would_fail_events_or_miss_rows_are_rejected() {
             .fold(pack.files[0].1.replace("'p'", "'q'"), |text, (from, to)| text.replace(from, to));
         PackDef { files: [pack.files, vec![("q.toml".to_string(), text)]].concat(), ..pack }
     };
-    let (publish, alerts) = ("publish = { stream = 's' }", "alerts = { stream = 's' }");
+    let publish = "publish = { stream = 's' }";
+    let alerts = "alerts = { stream = 's' }";
     let narrow_row = format!(
         "{EVENTS} CREATE TABLE r (k INTEGER NOT NULL, tier TINYINT, PRIMARY KEY (k)); PARTITION TABLE r ON \
          COLUMN k;"
@@ -277,7 +280,9 @@ fn a_policy_without_entities_runs_in_the_partition_of_its_event() {
     let mut pack = pack_over(&EVENTS.replace("(k BIGINT", "(price DECIMAL, k BIGINT"), "", "", "k > 1");
     pack.files[0].1 = pack.files[0].1.replace("entities = ", "# ");
     let mut database = running(&pack);
-    (0..20).for_each(|key| drop(database.call("p", (1, key, Value::Null)).unwrap()));
+    for key in 0..20 {
+        drop(database.call("p", (1, key, Value::Null)).unwrap());
+    }
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn raw_points_are_explained_and_unreachable_level_warns() {
     assert_eq!(decide(&mut running(&with(150)), 6), ("STOP".to_string(), json!([remark])));
     let warnings = |points| {
         let (_, found) = check_pack(&Registry::new(), &with(points)).unwrap();
-        Vec::from_iter(found.into_iter().map(|found| found.message))
+        found.into_iter().map(|found| found.message).collect::<Vec<_>>()
     };
     assert_eq!(warnings(69), ["level HIGH is unreachable: the rules produce a score of at most 69"]);
     assert!(warnings(70).is_empty());
@@ -38,7 +38,7 @@ fn raw_points_are_explained_and_unreachable_level_warns() {
 fn unreachable_level_check_considers_group_caps_and_tables() {
     let warnings = |pack: &PackDef| {
         let (_, found) = check_pack(&Registry::new(), pack).unwrap();
-        Vec::from_iter(found.into_iter().map(|found| found.message))
+        found.into_iter().map(|found| found.message).collect::<Vec<_>>()
     };
     let grouped = edited(
         "action = 'STOP'",

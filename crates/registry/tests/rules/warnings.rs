@@ -11,7 +11,7 @@ const STREAM: &str = "CREATE STREAM outbox PARTITION ON COLUMN owner_id
 /// Returns the pack's errors, or its warnings if it has no errors, one per line.
 fn diagnostics(pack: &PackDef) -> String {
     let found = check_pack(&Registry::new(), pack).map_or_else(|errors| errors, |(_, warnings)| warnings);
-    Vec::from_iter(found.iter().map(ToString::to_string)).join("\n")
+    found.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n")
 }
 
 fn with_personal(mut pack: PackDef, column: &str) -> PackDef {

@@ -136,7 +136,8 @@ impl Model {
     fn new(shop: &'static str, seed: u64) -> Model {
         let catalog = Registry::new().pack(&pack(shop, PROGRAMS[0])).unwrap().catalog().clone();
         let [leaders, followers] = [(); 2].map(|()| [(); 2].map(|()| Store::new(catalog.clone())));
-        let (table, random) = (catalog.find("sales").unwrap(), SmallRng::seed_from_u64(seed));
+        let table = catalog.find("sales").unwrap();
+        let random = SmallRng::seed_from_u64(seed);
         Model { shop, table, leaders, followers, rows: Vec::new(), random, minute: 400 }
     }
 
@@ -167,7 +168,8 @@ impl Model {
     }
 
     fn add_to_reference(&mut self, values: Vec<Value>) -> RowBuf {
-        let (mut row, table) = (RowBuf::default(), self.leaders[0].catalog().table(self.table));
+        let mut row = RowBuf::default();
+        let table = self.leaders[0].catalog().table(self.table);
         record::encode_row(table, &values, 0, &mut row.fixed, &mut row.tail).unwrap();
         let position = self.rows.partition_point(|other| time_of(other.1.as_ref()) <= time_of(row.as_ref()));
         self.rows.insert(position, Arc::new((values, row.clone())));
@@ -175,7 +177,8 @@ impl Model {
     }
 
     fn insert(&mut self, values: Vec<Value>) {
-        let (partition, row) = (partition_of(&values), self.add_to_reference(values));
+        let partition = partition_of(&values);
+        let row = self.add_to_reference(values);
         self.leaders[partition].insert(self.table, row.as_ref()).unwrap();
     }
 
@@ -188,7 +191,8 @@ impl Model {
     }
 
     fn change(&mut self) {
-        let (event, any) = (self.event(), self.random.random_range(0..self.rows.len().max(1)));
+        let event = self.event();
+        let any = self.random.random_range(0..self.rows.len().max(1));
         match self.random.random_range(0..12) {
             _ if self.rows.is_empty() => self.insert(event),
             0 => drop(self.delete(any)),
@@ -202,7 +206,8 @@ impl Model {
                 values[3] = event[3].clone();
                 let key =
                     [0, 2].map(|column| (values[column].as_integer().unwrap() ^ i64::MIN).to_be_bytes());
-                let (partition, row) = (partition_of(&values), self.add_to_reference(values));
+                let partition = partition_of(&values);
+                let row = self.add_to_reference(values);
                 let id = self.leaders[partition].find(self.table, &key.concat()).unwrap();
                 self.leaders[partition].update_fixed(self.table, id, &row.fixed).unwrap();
             }
@@ -214,8 +219,12 @@ impl Model {
         let mut catalog = (**self.leaders[0].catalog()).clone();
         ddl::change(&mut catalog, statement).unwrap();
         let catalog = Arc::new(catalog);
-        self.leaders.iter_mut().for_each(|store| store.change_catalog(&catalog, 0).unwrap());
-        std::mem::take(&mut self.rows).iter().for_each(|row| drop(self.add_to_reference(row.0.clone())));
+        for store in self.leaders.iter_mut() {
+            store.change_catalog(&catalog, 0).unwrap();
+        }
+        for row in std::mem::take(&mut self.rows).iter() {
+            drop(self.add_to_reference(row.0.clone()));
+        }
     }
 
     fn commit(&mut self) {
@@ -258,14 +267,19 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
     let mut without_scan = 0;
     for round in 0..ROUNDS {
         model.minute += model.random.random_range(0..5);
-        let (marks, rows) = (model.leaders.each_ref().map(Store::mark), model.rows.clone());
+        let marks = model.leaders.each_ref().map(Store::mark);
+        let rows = model.rows.clone();
         let mut rolls_back = model.random.random_bool(0.2);
-        (0..12).for_each(|_| model.change());
+        for _ in 0..12 {
+            model.change();
+        }
         match round {
             200 => model.alter("CREATE INDEX by_time ON sales (at)"),
             250 | 350 => {
                 model.alter("ALTER TABLE sales ADD COLUMN note INTEGER");
-                (0..12).for_each(|_| model.change());
+                for _ in 0..12 {
+                    model.change();
+                }
                 rolls_back = round == 250;
             }
             _ => {}
@@ -275,10 +289,13 @@ fn totals_follow_the_rows(shop: &'static str, seed: u64) {
         while time_of(model.rows[0].1.as_ref()) < (model.minute - retention_minutes) * MINUTE_US {
             model.delete(0);
         }
-        let (event, policy) = (model.event(), &policies[round % policies.len()]);
+        let event = model.event();
+        let policy = &policies[round % policies.len()];
         without_scan += usize::from(model.compare(&model.leaders, policy, &event) == 0);
         if rolls_back && round != 480 {
-            model.leaders.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+            for (store, mark) in model.leaders.iter_mut().zip(marks) {
+                store.rollback_to(mark);
+            }
             model.rows = rows;
             model.compare(&model.leaders, policy, &event);
         }
@@ -306,14 +323,17 @@ fn totals_follow_the_rows_of_a_keyed_table() {
 }
 
 fn sale(at_us: i64, price: i128) -> Vec<Value> {
-    let (two, price) = (Value::BigInt(2), Value::Decimal(Decimal(price)));
+    let two = Value::BigInt(2);
+    let price = Value::Decimal(Decimal(price));
     vec![two.clone(), Value::Timestamp(at_us), two.clone(), two, price, Value::Null, Value::Integer(2)]
 }
 
 #[test]
 fn identical_aggregates_share_totals_across_deployments() {
     let mut model = Model::new(HISTORY, 0);
-    (0..500).for_each(|at_us| model.insert(sale(at_us, 1)));
+    for at_us in 0..500 {
+        model.insert(sale(at_us, 1));
+    }
     assert_eq!(model.compare(&model.leaders, &model.policy(PROGRAMS[0]), &sale(500, 1)), 2);
     model.alter("CREATE TABLE other (id INTEGER)");
     let next: Vec<_> = ["cents > 7"].iter().chain(PROGRAMS[0].iter().rev()).copied().collect();
@@ -326,7 +346,9 @@ fn identical_aggregates_share_totals_across_deployments() {
 #[test]
 fn delayed_windows_use_totals() {
     let mut model = Model::new(HISTORY, 0);
-    (0..900).for_each(|step| model.insert(sale(step * MINUTE_US / 2, step.into())));
+    for step in 0..900 {
+        model.insert(sale(step * MINUTE_US / 2, step.into()));
+    }
     let policy = model.policy(&[
         "H.within('9h').older_than('10m').avg(p, p.price) > 1",
         "H.this('hour').older_than('20m').size() > 1",
@@ -338,7 +360,9 @@ fn delayed_windows_use_totals() {
 #[test]
 fn wrapped_sum_is_detected_as_overflow() {
     let mut model = Model::new(HISTORY, 0);
-    (0..400).for_each(|at_us| model.insert(sale(at_us, 1 << 126)));
+    for at_us in 0..400 {
+        model.insert(sale(at_us, 1 << 126));
+    }
     model.compare(&model.leaders, &model.policy(PROGRAMS[3]), &sale(400, 1));
 }
 
@@ -357,7 +381,8 @@ impl Summands for Counter {
 fn work_and_memory_are_bounded() {
     const ROWS: i64 = 10_000;
     for index in [None, Some(1)] {
-        let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
+        let mut model = Model::new(HISTORY, 0);
+        let counter = Arc::new(Counter::default());
         let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter.clone() };
         let work = |model: &Model, after_us: i64, until_us: i64| {
             let timeline =
@@ -372,7 +397,9 @@ fn work_and_memory_are_bounded() {
             let index_bytes = |store: &Store| store.memory()[usize::from(model.table)].index_bytes as i64;
             index_bytes(&model.leaders[0]) - index_bytes(&model.followers[0])
         };
-        (1..=ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
+        for at_us in 1..=ROWS {
+            model.insert(sale(at_us, 1));
+        }
         assert_eq!(work(&model, 0, 10), 10);
         assert_eq!(
             bytes(&mut model) > 0,
@@ -400,10 +427,14 @@ fn work_and_memory_are_bounded() {
             let rows = model.rows.len() as i64;
             assert!(rows % 20 != 0 || bytes(&mut model) < 8 * rows);
         }
-        (1..=500).for_each(|at_us| model.insert(sale(at_us, 1)));
+        for at_us in 1..=500 {
+            model.insert(sale(at_us, 1));
+        }
         work(&model, 0, 500);
         assert!(bytes(&mut model) > 0);
-        (501..ROWS).for_each(|at_us| model.insert(sale(at_us, 1)));
+        for at_us in 501..ROWS {
+            model.insert(sale(at_us, 1));
+        }
         assert_eq!(bytes(&mut model), 0, "unused totals are dropped");
     }
 }
@@ -411,20 +442,24 @@ fn work_and_memory_are_bounded() {
 #[test]
 fn totals_for_small_keys_are_limited_by_table_size_and_evicted() {
     const SHOPS: i64 = 100;
-    let (mut model, counter) = (Model::new(HISTORY, 0), Arc::new(Counter::default()));
+    let mut model = Model::new(HISTORY, 0);
+    let counter = Arc::new(Counter::default());
     let measure = Measure { signature: 0, width: 1, edges: 2, summands: counter };
     let sell = |model: &mut Model, at_us: i64| {
         model.insert([&sale(at_us, 1)[..6], &[Value::Integer((at_us % SHOPS) as i32)]].concat());
     };
     // Queries a shop and returns whether it has running totals afterward.
     let query = |model: &Model, shop: i64| {
-        let (stores, key) = (&[&model.leaders[0]], &Value::BigInt(shop));
+        let stores = &[&model.leaders[0]];
+        let key = &Value::BigInt(shop);
         let timeline = Timeline { stores, table: model.table, index: Some(1), key };
         let totals = timeline.totals(&measure, &[-1, 20 * SHOPS - 1]);
         assert!(totals[1] - totals[0] <= 20);
         timeline.has_totals(&measure)
     };
-    (0..20 * SHOPS).for_each(|at_us| sell(&mut model, at_us));
+    for at_us in 0..20 * SHOPS {
+        sell(&mut model, at_us);
+    }
     let with_totals = (0..SHOPS).filter(|shop| query(&model, *shop)).count();
     assert!((5..20).contains(&with_totals), "{with_totals} shops have totals");
 

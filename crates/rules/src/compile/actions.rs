@@ -30,7 +30,9 @@ impl PolicyCompiler<'_> {
             }
         }
         if self.is_synchronous() {
-            actions.iter().for_each(|(action, outcome)| self.check_action_name(action, *outcome));
+            for (action, outcome) in actions.iter() {
+                self.check_action_name(action, *outcome);
+            }
         }
         for (action, meaning) in &self.definition.actions.0 {
             let outcome = OUTCOMES.into_iter().find(|(name, _)| name == meaning.get_ref());
@@ -64,7 +66,8 @@ impl PolicyCompiler<'_> {
             action == otherwise && matches!(outcome, Outcome::Reject | Outcome::Block)
         };
         if let Some(procedure) = self.definition.asked_by.as_ref().filter(|_| actions.iter().any(declines)) {
-            let (at, procedure) = (procedure.span().start, procedure.get_ref());
+            let at = procedure.span().start;
+            let procedure = procedure.get_ref();
             let advice = "add a last rule with when = 'true'";
             self.diagnostics.mistake(
                 at,
@@ -109,7 +112,8 @@ fn find_keyword(action: &str) -> Option<(Outcome, &'static str)> {
 /// `NO_FRAUD`. Accepting by mistake is costly, so an accepting keyword must be the whole name or be followed
 /// by `_WITH_`.
 fn misleading_keyword(action: &str) -> Option<&'static str> {
-    let ((outcome, word), action) = (find_keyword(action)?, action.to_ascii_uppercase());
+    let (outcome, word) = find_keyword(action)?;
+    let action = action.to_ascii_uppercase();
     let (before, after) = action.split_once(word)?;
     let is_misleading = if outcome == Outcome::Accept {
         let rest = ["ED", "D"].iter().find_map(|ending| after.strip_prefix(ending)).unwrap_or(after);

@@ -51,7 +51,8 @@ impl PolicyCompiler<'_> {
         let secrets = tokenized.flat_map(|it| &it.formula.variables).filter(|it| source_slots.contains(*it));
         let secrets: BTreeSet<usize> = secrets.chain(&event.tokens).copied().collect();
         for (index, (_, input)) in definition.inputs.0.iter().enumerate() {
-            let (at, pending) = (input.span().start, &assignments[index..]);
+            let at = input.span().start;
+            let pending = &assignments[index..];
             let checked =
                 check_order(pending, &slots).and(check_secrets(&pending[0], &slots, event, &secrets));
             checked.unwrap_or_else(|message| self.diagnostics.error(at, message));
@@ -103,7 +104,8 @@ impl PolicyCompiler<'_> {
             column_type: field.column_type,
             nullable: true,
         });
-        let (catalog, files) = (self.context.catalog, &self.context.pack.files);
+        let catalog = self.context.catalog;
+        let files = &self.context.pack.files;
         let names =
             Names { catalog, variables: variables.collect(), entities: Vec::new(), lists: Vec::new(), files };
         let mut assignments = Vec::new();
@@ -114,7 +116,8 @@ impl PolicyCompiler<'_> {
                 Ok(formula) => {
                     let checked = check_result(&formula, &slots[slot].field);
                     checked.unwrap_or_else(|message| self.diagnostics.error(input.span().start, message));
-                    let named = Vec::from_iter(files.iter().filter(|(file, _)| text.contains(file.as_str())));
+                    let named: Vec<_> =
+                        files.iter().filter(|(file, _)| text.contains(file.as_str())).collect();
                     let fingerprint = FxBuildHasher.hash_one((text, named));
                     assignments.push(Assignment { slot, formula, fingerprint, is_redundant: false });
                 }
@@ -126,7 +129,8 @@ impl PolicyCompiler<'_> {
 
     /// Returns the slots that callers supply: first the mapped ones in their order, and then the others.
     fn sent_slots(&mut self, slots: &[Slot], assignments: &[Assignment]) -> Vec<usize> {
-        let (definition, mut sent) = (self.definition, Vec::new());
+        let definition = self.definition;
+        let mut sent = Vec::new();
         for (slot, Slot { field: Parameter { name, .. }, .. }) in slots.iter().enumerate() {
             let mapping = definition.mappings().enumerate().find(|(_, it)| it.0.eq_ignore_ascii_case(name));
             if assignments.iter().all(|it| it.slot != slot || it.formula.variables.contains(&slot)) {
@@ -148,7 +152,8 @@ fn slots(table: &TableDef, event: &EventTable, sources: &[ColumnDef]) -> Vec<Slo
     let is_personal = |name: &str| table.column(name).is_some_and(|column| table.columns[column].personal);
     let columns = event.parameters.iter().map(|column| (column.clone(), is_personal(&column.name)));
     let sources = sources.iter().map(|source| {
-        let (name, nullable) = (source.name.clone(), source.nullable || source.has_default());
+        let name = source.name.clone();
+        let nullable = source.nullable || source.has_default();
         (Parameter { name, column_type: source.column_type, nullable, omittable: nullable }, source.personal)
     });
     let tokens = event.tokens.iter().map(|&origin| {

@@ -241,7 +241,8 @@ impl<'a> PolicyCompiler<'a> {
                     .and_then(|key| HistoryPath::with_copy(catalog, history.table, key, history.time));
                 if path.is_none() && program.reads_history(position, number) {
                     let lower = str::to_ascii_lowercase;
-                    let (name, column) = (lower(&table.name), lower(&column));
+                    let name = lower(&table.name);
+                    let column = lower(&column);
                     let time = lower(&table.columns[history.time].name);
                     self.diagnostics.missing_index(
                         at,

@@ -17,7 +17,8 @@ pub struct Cost<'a> {
 /// does not match.
 pub fn rule_costs(policy: &Policy) -> Vec<Cost<'_>> {
     let mut costs: Vec<Cost<'_>> = Vec::new();
-    let (logic, sources) = (&policy.logic, &policy.sources);
+    let logic = &policy.logic;
+    let sources = &policy.sources;
     let values = logic
         .value_expressions()
         .map(|(name, id)| (name, summarize(reads_of(logic, sources, [id].into_iter()))));
@@ -85,8 +86,8 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
         Read::Row(entity) => (entity, format!("a row lookup for {}", sources.entities[entity].name)),
         Read::Totals { entity, history, reach_us } | Read::Summary { entity, history, reach_us } => {
             let method = if matches!(read, Read::Totals { .. }) { "running totals" } else { "a summary" };
-            let (extent, path) =
-                (reach_us.map_or("the full history".to_string(), format_duration), &sources.entities[entity]);
+            let extent = reach_us.map_or("the full history".to_string(), format_duration);
+            let path = &sources.entities[entity];
             (entity, format!("{method} over {extent} of {}.{}", path.name, path.history_names[history]))
         }
         Read::History { entity, history, reach_us, rows, is_row_by_row, is_nested } => {
@@ -101,7 +102,8 @@ fn describe(logic: &RuleLogic, sources: &DataSources, read: Read) -> String {
                 (false, false) => "",
             };
             let path = &sources.entities[entity];
-            let (name, history) = (&path.name, &path.history_names[history]);
+            let name = &path.name;
+            let history = &path.history_names[history];
             let limit = rows.is_none().then(|| format!(", limited to {} rows", logic.program.scan_limit()));
             (entity, format!("a scan of {extent} of {name}.{history}{manner}{}", limit.unwrap_or_default()))
         }

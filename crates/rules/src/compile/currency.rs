@@ -56,7 +56,8 @@ impl PolicyCompiler<'_> {
         table: &TableDef,
         event: &EventColumns,
     ) -> Option<Currency> {
-        let (at, name) = (name.span().start, name.get_ref());
+        let at = name.span().start;
+        let name = name.get_ref();
         let Some(value) = event.value(name) else {
             let hint = did_you_mean(name, event.table.names.iter().map(String::as_str));
             self.diagnostics.error(at, format!("{name} is not a column of the event{hint}"));

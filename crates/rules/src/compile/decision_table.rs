@@ -37,7 +37,8 @@ pub(crate) fn rules(
     let start = |position: Option<&csv::Position>| csv_file::row_start(text, position);
     let csv_error = |error: csv::Error| (start(error.position()), format!("invalid CSV: {error}"));
     let headers = reader.headers().map_err(csv_error)?.clone();
-    let (mut rules, header_lint) = (Vec::new(), lint_headers(&headers));
+    let mut rules = Vec::new();
+    let header_lint = lint_headers(&headers);
     for (record, number) in reader.records().zip(1..) {
         let record = record.map_err(csv_error)?;
         // Skip empty rows, which are only separators. If an empty row became a rule, it would always match
@@ -155,7 +156,7 @@ pub(crate) fn may_be_condition(text: &str) -> bool {
     let is_code = |part: &str| {
         !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit())
     };
-    let parts = Vec::from_iter(text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim));
+    let parts: Vec<_> = text.split([',', '|']).flat_map(|part| part.split(" or ")).map(str::trim).collect();
     let others = ["not ", "except ", "all but "].iter().find_map(|word| text.strip_prefix(word));
     let is_pattern = text.strip_suffix('%').is_some_and(|code| is_code(code) && code.parse::<u64>().is_err());
     let is_code_condition =
@@ -260,8 +261,8 @@ mod tests {
     fn parses_excel_export() {
         let text = "km;zip;action\r\n> 100 || km < 5;01067;REFUSE\r\n;;\r\n7;;PASS\r\n";
         let rules = read(text).expect("a table");
-        let rules =
-            Vec::from_iter(rules.iter().map(|rule| (rule.number, &text[rule.at..][..1], &*rule.when)));
+        let rules: Vec<_> =
+            rules.iter().map(|rule| (rule.number, &text[rule.at..][..1], &*rule.when)).collect();
         assert_eq!(rules, [(1, ">", "(km > 100 || km < 5) && zip == \"01067\""), (3, "7", "km == 7")]);
     }
 

@@ -37,7 +37,8 @@ pub struct Diagnostic {
 impl Diagnostic {
     /// Creates an error at a one-based line and column.
     pub fn error_at(file: &str, line: u32, column: u32, message: String) -> Diagnostic {
-        let (line, column) = (line as usize, column as usize);
+        let line = line as usize;
+        let column = column as usize;
         Diagnostic {
             file: file.to_string(),
             line,
@@ -201,7 +202,9 @@ mod tests {
     fn warning_limit_does_not_hide_errors() {
         let mut found = Vec::new();
         let mut diagnostics = Diagnostics::new("file", "", &mut found);
-        (0..2 * DIAGNOSTICS_MAX).for_each(|_| diagnostics.warning(0, "warning"));
+        for _ in 0..2 * DIAGNOSTICS_MAX {
+            diagnostics.warning(0, "warning");
+        }
         diagnostics.mistake(0, "mistake");
         diagnostics.error(0, "error");
         let [warning, mistake, error] = &found[DIAGNOSTICS_MAX..] else {

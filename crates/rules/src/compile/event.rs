@@ -53,7 +53,8 @@ impl PolicyCompiler<'_> {
     /// Compiles the event definition. Returns `None` after reporting an error.
     pub(super) fn event(&mut self, definition: &EventDefinition) -> Option<EventColumns> {
         let catalog = self.context.catalog;
-        let (name, at) = (definition.table.get_ref(), definition.table.span().start);
+        let name = definition.table.get_ref();
+        let at = definition.table.span().start;
         let Some(id) = catalog.find(name).filter(|id| !catalog.table(*id).is_internal()) else {
             let tables = catalog.tables.iter().filter(|table| !table.is_internal());
             let hint = did_you_mean(name, tables.map(|table| table.name.as_str()));
@@ -111,8 +112,8 @@ impl PolicyCompiler<'_> {
     /// Reports the remaining unknown columns of an invalid `[event]`, and returns an event with the columns
     /// of its table, against which the policy's expressions can still be checked.
     pub(super) fn substitute_event(&mut self, definition: &EventDefinition) -> Option<EventColumns> {
-        let (policy, (id, time)) =
-            (self.definition, super::recovery::likely_history(self.context.catalog, definition)?);
+        let policy = self.definition;
+        let (id, time) = super::recovery::likely_history(self.context.catalog, definition)?;
         let table = self.context.catalog.table(id);
         self.is_incomplete = true;
         self.invalid_names.push(table.name.to_ascii_lowercase());
@@ -131,8 +132,8 @@ impl PolicyCompiler<'_> {
         let defined =
             policy.lets.0.iter().chain(&policy.features.0).filter(|(name, text)| name != text.get_ref());
         let defined = defined.map(|(name, _)| name).chain(policy.models.0.iter().map(|(name, _)| name));
-        let hidden = Vec::from_iter(defined.filter_map(|name| table.column(name)));
-        let given = Vec::from_iter((0..table.visible().len()).filter(|column| !hidden.contains(column)));
+        let hidden: Vec<_> = defined.filter_map(|name| table.column(name)).collect();
+        let given: Vec<_> = (0..table.visible().len()).filter(|column| !hidden.contains(column)).collect();
         Some(values(table, id, &given, time))
     }
 
@@ -240,7 +241,7 @@ impl PolicyCompiler<'_> {
             let column = self.column(table, &Spanned::new(text.span(), name.clone()))?;
             Some((column, self.column_field(table, column, text)))
         };
-        Vec::from_iter(columns.0.iter().map(resolve)).into_iter().collect()
+        columns.0.iter().map(resolve).collect::<Vec<_>>().into_iter().collect()
     }
 
     /// Returns the columns that callers supply, in parameter order. They come from `[http.body]` or else from
@@ -284,7 +285,8 @@ impl PolicyCompiler<'_> {
         let home = table.partition_column.expect("the table is partitioned");
         if !given.contains(&home) {
             let at = self.definition.policy.span().start;
-            let (name, column) = (&table.name, &table.columns[home].name);
+            let name = &table.name;
+            let column = &table.columns[home].name;
             self.diagnostics
                 .error(at, format!("{name} is partitioned by {column}, so callers must supply that column"));
             return None;
@@ -327,7 +329,8 @@ impl PolicyCompiler<'_> {
                     .map(ColumnSource::Output)
             });
             if source.is_none() && !column.nullable && !column.has_default() && !is_optional(position) {
-                let (name, column) = (&table.name, &column.name);
+                let name = &table.name;
+                let column = &column.name;
                 let message = format!(
                     "{name}.{column} is NOT NULL but never receives a value; add a DEFAULT, have callers \
                      supply it, or map it to a decision field, for example {}",
@@ -348,7 +351,8 @@ impl PolicyCompiler<'_> {
     ) -> Option<(TableId, Vec<ColumnSource>)> {
         let PublishDefinition { stream, columns } = definition?;
         let catalog = self.context.catalog;
-        let (name, at) = (stream.get_ref(), stream.span().start);
+        let name = stream.get_ref();
+        let at = stream.span().start;
         let Some(id) = catalog.find(name).filter(|id| catalog.table(*id).is_user_stream()) else {
             let hint = did_you_mean(name, catalog.streams().map(|stream| stream.name.as_str()));
             self.diagnostics.error(at, format!("unknown stream {name}{hint}"));
@@ -383,7 +387,8 @@ impl PolicyCompiler<'_> {
                 Ok(input) => {
                     let is_time = matches!(input.conversion, Conversion::Seconds | Conversion::Milliseconds);
                     if is_time && parameter.column_type != Type::Timestamp {
-                        let (name, member) = (&parameter.name, input.member());
+                        let name = &parameter.name;
+                        let member = input.member();
                         let message = format!(
                             "this conversion produces a timestamp, but {name} is not a TIMESTAMP column; \
                              write \"{member}\" to store the number"
@@ -400,8 +405,9 @@ impl PolicyCompiler<'_> {
 
     /// Sets the parameter bounds. Bounds declared for HTTP or Kafka apply to all protocols.
     pub(super) fn apply_bounds(&mut self, event: &mut EventColumns) {
-        let (definition, EventTable { parameters, bounds, inputs, .. }) = (self.definition, &mut event.table);
-        let mut all = Vec::from_iter(parameters.iter().zip(bounds));
+        let definition = self.definition;
+        let EventTable { parameters, bounds, inputs, .. } = &mut event.table;
+        let mut all: Vec<_> = parameters.iter().zip(bounds).collect();
         if let Some(inputs) = inputs {
             for (slot, source) in (parameters.len()..).zip(&mut inputs.sources) {
                 let field = inputs.slots.iter().position(|it| *it == slot).expect("callers send all sources");
@@ -412,8 +418,8 @@ impl PolicyCompiler<'_> {
             let inputs =
                 definition.event.iter().flat_map(|event| &event.inputs.0).chain(definition.mappings());
             for (_, input) in inputs.filter(|(name, _)| name.eq_ignore_ascii_case(&parameter.name)) {
-                let (at, InputDefinition { above, at_least, below, .. }) =
-                    (input.span().start, &input.get_ref().0);
+                let at = input.span().start;
+                let InputDefinition { above, at_least, below, .. } = &input.get_ref().0;
                 if above.or(*at_least).or(*below).is_none() {
                     continue;
                 }

@@ -52,7 +52,9 @@ impl PolicyCompiler<'_> {
             );
         }
         self.models(compiler);
-        self.definition.models.0.iter().for_each(|(name, _)| compiler.mark_invalid(name));
+        for (name, _) in self.definition.models.0.iter() {
+            compiler.mark_invalid(name);
+        }
         features
     }
 
@@ -70,7 +72,8 @@ impl PolicyCompiler<'_> {
         let response = self.response(event, self.definition.score.is_some() && self.is_synchronous());
         let publish = self.publish(event, self.definition.publish.as_ref());
         let first_of_alerts = self.pending.len();
-        let (alerts, alerts_if_late) = (self.alerts(event), self.alerts_if_late(event));
+        let alerts = self.alerts(event);
+        let alerts_if_late = self.alerts_if_late(event);
         if !self.is_synchronous() {
             self.pending.drain(..first_of_alerts);
         } else if !alerts_if_late {
@@ -154,7 +157,8 @@ impl PolicyCompiler<'_> {
     ) -> OutputField {
         let is_allowed =
             |(_, field): &(&str, OutputField)| column_type.is_none() || *field != OutputField::ReplyMillis;
-        let (fields, source) = (OutputField::NAMES.into_iter().filter(is_allowed), text.get_ref());
+        let fields = OutputField::NAMES.into_iter().filter(is_allowed);
+        let source = text.get_ref();
         if let Some((_, field)) = fields.clone().find(|(name, _)| name == source) {
             return field;
         }
@@ -186,8 +190,10 @@ impl PolicyCompiler<'_> {
             let Some((expression, kind)) = self.report(&text, compiler.typed_value(text.get_ref())) else {
                 continue;
             };
-            let (key, column_type) = (output_key(&destination), column_type.unwrap_or(kind.column_type()));
-            let (at, text) = (text.span().start, text.into_inner());
+            let key = output_key(&destination);
+            let column_type = column_type.unwrap_or(kind.column_type());
+            let at = text.span().start;
+            let text = text.into_inner();
             if !can_store(column_type, kind) {
                 let message = format!(
                     "`{text}` has type {}, but {destination} is {column_type}; convert the value or change \

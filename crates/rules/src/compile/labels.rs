@@ -16,11 +16,12 @@ impl PolicyCompiler<'_> {
         program: &Program,
         time: usize,
     ) -> Vec<LabeledHistory> {
-        let (catalog, pack) = (self.context.catalog, self.context.pack);
+        let catalog = self.context.catalog;
+        let pack = self.context.pack;
         // Any policy of any pack can declare the labels of a table.
         let events = LazyCell::new(|| {
             let packs = catalog.packs.iter().filter(|other| other.name != pack.name).chain([pack]);
-            Vec::from_iter(packs.flat_map(definitions_of).filter_map(|(_, _, policy)| policy.event))
+            packs.flat_map(definitions_of).filter_map(|(_, _, policy)| policy.event).collect::<Vec<_>>()
         });
         let sources = entities.iter().enumerate().flat_map(|(entity, path)| {
             path.histories.iter().enumerate().map(move |(history, path)| ((entity, history), *path))

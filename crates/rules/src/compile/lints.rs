@@ -121,7 +121,8 @@ impl PolicyCompiler<'_> {
     }
 
     pub(super) fn find_table_mistakes(&mut self, table: &TableDefinition, rows: &[TableRule]) {
-        let (description, at) = (format!("table {}", table.name.get_ref()), table.name.span().start);
+        let description = format!("table {}", table.name.get_ref());
+        let at = table.name.span().start;
         let has_actions = rows.iter().any(|row| row.action.is_some());
         self.check_effect(&description, at, rows.iter().any(|row| row.points != 0), has_actions);
         if let Some((row, lint)) = rows.iter().find_map(|row| Some((row.number, row.lint.as_ref()?))) {
@@ -172,7 +173,8 @@ impl PolicyCompiler<'_> {
 
     fn check_tokenized_lists(&mut self, event: &EventColumns) {
         for (name, list) in &self.definition.lists.0 {
-            let (at, ListDefinition { of, first, matching }) = (list.span().start, &list.get_ref().0);
+            let at = list.span().start;
+            let ListDefinition { of, first, matching } = &list.get_ref().0;
             let advice = match matching {
                 _ if !event.table.is_token(of) => continue,
                 Matching::Exact if first.iter().all(|entry| is_token(entry)) => continue,
@@ -187,7 +189,8 @@ impl PolicyCompiler<'_> {
 
     fn check_initial_entries(&mut self, event: &EventColumns) {
         for (_, list) in &self.definition.lists.0 {
-            let (at, list) = (list.span().start, &list.get_ref().0);
+            let at = list.span().start;
+            let list = &list.get_ref().0;
             let number_type = event.table.number_type(&list.of);
             let normalizer = event.table.normalizer(&list.of);
             for entry in &list.first {

@@ -88,7 +88,8 @@ impl PolicyCompiler<'_> {
         let pairs =
             || body_inputs.iter().zip(record_inputs).filter(|_| body_inputs.len() == record_inputs.len());
         if let Some((body, record)) = pairs().find(|(body, record)| body != record) {
-            let (body, record) = (body.member(), record.member());
+            let body = body.member();
+            let record = record.member();
             let message = format!(
                 "Kafka field {record} would be read differently from {body} in [http.body]; map the \
                  fields in `record`, or set `record = {{}}` if they all have their column names"
@@ -146,7 +147,8 @@ fn check_input(event: &EventTable, format: &Format, inputs: &[Input], position: 
     let is_whole = !matches!(input.conversion, Conversion::Given | Conversion::Bin);
     let is_tokenized_field =
         (0..inputs.len()).any(|other| event.is_secret_field(other) && inputs[other].path == input.path);
-    let (field, is_secret) = (&event.fields()[position], event.is_secret_field(position));
+    let field = &event.fields()[position];
+    let is_secret = event.is_secret_field(position);
     if is_tokenized_field && is_whole && !is_secret {
         return Err(format!(
             "this column would store '{}' in plaintext; add it to tokens in [event]",

@@ -111,7 +111,8 @@ pub fn compile(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Di
 
 fn compile_policies(catalog: &Catalog, pack: &PackDef) -> Result<CompiledPack, Vec<Diagnostic>> {
     let mut found = Vec::new();
-    let (mut definitions, mut invalid_names) = (Vec::new(), Vec::new());
+    let mut definitions = Vec::new();
+    let mut invalid_names = Vec::new();
     for (file, text) in pack.files.iter().filter(|(name, _)| is_policy(name)) {
         let parsed = recovery::parse::<PolicyDefinition>(file, text, &mut found);
         definitions.extend(parsed.value.map(|policy| (file, text, policy, !parsed.discarded.is_empty())));

@@ -85,10 +85,13 @@ impl PolicyCompiler<'_> {
         definition: &ModelDefinition,
     ) -> Result<(), String> {
         let LoadedModel { scorer, names, has_samples } = self.loaded_model(definition)?;
-        let (file, at) = (definition.file.get_ref(), definition.file.span().start);
-        let (kinds, texts) = (&scorer.model().inputs, self.model_inputs(definition));
+        let file = definition.file.get_ref();
+        let at = definition.file.span().start;
+        let kinds = &scorer.model().inputs;
+        let texts = self.model_inputs(definition);
         if texts.len() != kinds.len() {
-            let (expected, given) = (kinds.len(), texts.len());
+            let expected = kinds.len();
+            let given = texts.len();
             return Err(format!("{file} was trained with {expected} inputs, but `inputs` has {given}"));
         }
         let mut inputs = Vec::new();
@@ -107,7 +110,8 @@ impl PolicyCompiler<'_> {
             // to miss.
             let trained = names.iter().position(|name| name.get_ref() == text);
             if let Some(trained) = trained.filter(|trained| *trained != position) {
-                let (here, there) = (position + 1, trained + 1);
+                let here = position + 1;
+                let there = trained + 1;
                 let message = format!("`{text}` is input {here} here, but was input {there} in training");
                 self.diagnostics.warning(input.span().start, message);
             }
@@ -136,7 +140,9 @@ impl PolicyCompiler<'_> {
     }
 
     fn load_model(&self, definition: &ModelDefinition) -> Result<LoadedModel, String> {
-        let (pack, cache, file) = (self.context.pack, &self.context.models, definition.file.get_ref());
+        let pack = self.context.pack;
+        let cache = &self.context.models;
+        let file = definition.file.get_ref();
         let model = cache.get(pack, file)?;
         let scorer = Scorer::new(model.clone(), definition.class, definition.missing);
         let mut scorer = scorer.map_err(|error| format!("{file}: {error}"))?;

@@ -133,7 +133,8 @@ pub fn rollback_warnings(data: &Catalog, pack: &str) -> Vec<String> {
     let Some((pack, rolled_back)) = pack.and_then(|pack| Some((pack, pack.text(TABLES_FILE)?))) else {
         return Vec::new();
     };
-    let (rolled_back, present) = (declarations_of(rolled_back), ddl::declarations(data));
+    let rolled_back = declarations_of(rolled_back);
+    let present = ddl::declarations(data);
     let is_changed = |(key, own): &(String, String)| {
         key.starts_with("table ")
             && [&rolled_back, &present].iter().all(|it| it.get(key).is_some_and(|text| text != own))
@@ -246,8 +247,8 @@ pub fn ddl_of_rules(pack: &PackDef) -> String {
 /// Drops the policy topics that packs no longer use, because nothing would process their records.
 pub fn drop_unused_topics(before: &Catalog, after: &mut Catalog) {
     let replaced = before.packs.iter().filter(|pack| !has_pack(after, pack));
-    let now = LazyCell::new(|| Vec::from_iter(after.packs.iter().flat_map(compile::topics_of)));
-    let former = Vec::from_iter(replaced.flat_map(compile::topics_of).filter(|topic| !now.contains(topic)));
+    let now = LazyCell::new(|| after.packs.iter().flat_map(compile::topics_of).collect::<Vec<_>>());
+    let former: Vec<_> = replaced.flat_map(compile::topics_of).filter(|topic| !now.contains(topic)).collect();
     for (name, procedure) in former {
         let is_match = |topic: &TopicDef| {
             topic.name == name && topic.source == TopicSource::Procedure(procedure.clone())

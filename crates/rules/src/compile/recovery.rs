@@ -93,7 +93,8 @@ impl Document<'_> {
                 Err(error) => error,
             };
             // Serde provides the kind of error and the valid keys only as text.
-            let (span, message) = (error.span().unwrap_or_default(), toml_error_message(text, &error));
+            let span = error.span().unwrap_or_default();
+            let message = toml_error_message(text, &error);
             let mut quoted = message.split('`').skip(1).step_by(2);
             if message.starts_with("unknown field") {
                 let key = quoted.next().unwrap_or_default();
@@ -209,7 +210,8 @@ pub fn errors_without_schema(pack: &PackDef) -> Vec<Diagnostic> {
 
 /// Returns the table and time column of an event. For an unknown name, returns the most likely one.
 pub(super) fn likely_history(catalog: &Catalog, event: &EventDefinition) -> Option<(TableId, usize)> {
-    let (name, tables) = (event.table.get_ref(), catalog.tables.iter().filter(|table| !table.is_internal()));
+    let name = event.table.get_ref();
+    let tables = catalog.tables.iter().filter(|table| !table.is_internal());
     let id = catalog
         .find(name)
         .or_else(|| catalog.find(nearest(name, tables.map(|table| table.name.as_str()))?))?;

@@ -107,7 +107,8 @@ impl PolicyCompiler<'_> {
     /// Rejects a rule that has no effect or uses keys that its policy does not support.
     fn validate_rule(&mut self, rule: &RuleDefinition) {
         let writes = rule.set.0.len() + rule.give.0.len() + rule.tag.len() + rule.list.0.len() > 0;
-        let (overrides, policy) = (rule.precedence != Precedence::Plain, self.definition);
+        let overrides = rule.precedence != Precedence::Plain;
+        let policy = self.definition;
         let problem = if policy.asked_by.is_some() && (writes || overrides || rule.after.is_some()) {
             "is called by a custom procedure, so it cannot have side effects, `precedence` or `after`"
         } else if !self.is_synchronous() && (rule.points != 0 || overrides) {

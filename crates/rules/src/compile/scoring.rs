@@ -37,7 +37,8 @@ impl<'a> PolicyCompiler<'a> {
     fn formula(&mut self, compiler: &mut Compiler<'_>, rules: &[Rule]) -> Option<ScoreFormula> {
         let source = self.formula_text()?;
         let (expression, uses_points) = self.report(source, compiler.formula(source.get_ref(), "points"))?;
-        let (at, text) = (source.span().start, source.get_ref().trim());
+        let at = source.span().start;
+        let text = source.get_ref().trim();
         if !uses_points && rules.iter().any(|rule| rule.points != 0) {
             self.diagnostics
                 .warning(at, "the score ignores the points of the rules; add `points` to this expression");
@@ -60,12 +61,14 @@ impl<'a> PolicyCompiler<'a> {
     ) -> Option<Scoring> {
         let score = self.definition.score.as_ref().filter(|_| self.is_synchronous())?;
         let at = self.definition.policy.span().start;
-        let (formula, levels) = (self.formula(compiler, rules), self.levels(at));
+        let formula = self.formula(compiler, rules);
+        let levels = self.levels(at);
         let sum = |sign: i64| {
             let points = rules.iter().map(|rule| rule.points).filter(|points| points.signum() == sign);
             points.fold(0i64, i64::saturating_add)
         };
-        let (points_min, points_max) = (sum(-1), sum(1));
+        let points_min = sum(-1);
+        let points_max = sum(1);
         if points_min < -POINTS_MAX || points_max > POINTS_MAX {
             self.diagnostics.error(at, format!("the points of all rules add up to more than {POINTS_MAX}"));
             return None;
@@ -74,7 +77,8 @@ impl<'a> PolicyCompiler<'a> {
             Some(value) => (value.get_ref().as_str(), value.span()),
             None => (DEFAULT_FORMULA, 0..0),
         };
-        let ((program, value), no_observations) = (self.points_program(text)?, Observations::default());
+        let (program, value) = self.points_program(text)?;
+        let no_observations = Observations::default();
         let mut scores = Vec::with_capacity((points_max - points_min + 1) as usize);
         for points in points_min..=points_max {
             let score = program.value(value, &[Value::BigInt(points)], 0, &no_observations).ok();
@@ -104,7 +108,8 @@ impl<'a> PolicyCompiler<'a> {
                 let message = format!("two levels start at {from}");
                 self.diagnostics.error(definition.from.span().start, message);
             }
-            let (level, at) = (&definition.level, definition.from.span().start);
+            let level = &definition.level;
+            let at = definition.from.span().start;
             if from > SCORE_MAX {
                 let message = format!(
                     "level {level} is unreachable because the maximum score is {SCORE_MAX}; scale the \

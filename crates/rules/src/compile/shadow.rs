@@ -65,7 +65,9 @@ pub(crate) fn attach(catalog: &Catalog, pack: &PackDef, policies: &mut [Policy])
             ));
         }
         policy.trigger.is_local &= !reads_other_partitions(&shadow.sources.entities, &shadow.logic.program);
-        shadow.sources.lists.iter_mut().for_each(|list| list.is_provisional = true);
+        for list in shadow.sources.lists.iter_mut() {
+            list.is_provisional = true;
+        }
         // Demote these rules in the shadow too, because they would stay demoted if the shadow were deployed.
         for (rule, guard) in guards::demoted_in(&shadow.logic, policy) {
             shadow.logic.rules[rule].guard = Some(guard);

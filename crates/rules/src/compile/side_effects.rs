@@ -85,7 +85,8 @@ impl PolicyCompiler<'_> {
 
     pub(super) fn check_lists(&mut self) {
         for (_, list) in &self.definition.lists.0 {
-            let (at, list) = (list.span().start, &list.get_ref().0);
+            let at = list.span().start;
+            let list = &list.get_ref().0;
             for error in list.first.iter().filter_map(|entry| list.matching.entry(entry).err()) {
                 self.diagnostics.error(at, error.to_string());
             }
@@ -241,8 +242,8 @@ impl PolicyCompiler<'_> {
                 table.name, needed.name
             ));
         }
-        let (text, column_type) =
-            (serde_json::to_string(value).unwrap_or_default(), table.columns[column].column_type);
+        let text = serde_json::to_string(value).unwrap_or_default();
+        let column_type = table.columns[column].column_type;
         let value = json::value_of(&text, column_type).and_then(|value| Ok(convert(&value, column_type)?));
         let value = value.map_err(|reason| format!("{name}: {reason} (`set` accepts only constants)"))?;
         Ok(SideEffect::Set { entity, column, name: name.to_string(), value })

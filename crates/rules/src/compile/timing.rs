@@ -31,7 +31,8 @@ impl<'a> PolicyCompiler<'a> {
         let mut delays = BTreeSet::new();
         for rule in self.definition.enabled_rules() {
             let Some(after) = &rule.after else { continue };
-            let (name, event) = (rule.name.get_ref(), policy.as_ref().map(|policy| &policy.event));
+            let name = rule.name.get_ref();
+            let event = policy.as_ref().map(|policy| &policy.event);
             let period_us = event.and_then(|event| event.ttl.as_ref()).map(|ttl| ttl.period_us);
             let problem = match duration::parse_us(after.get_ref()) {
                 Err(error) => error.to_string(),
@@ -121,7 +122,8 @@ impl<'a> PolicyCompiler<'a> {
 
     /// Builds the synthetic event of a scheduled policy, which consists of an entity key and a timestamp.
     pub(super) fn scheduled_event(&mut self) -> Option<EventColumns> {
-        let (catalog, policy) = (self.context.catalog, self.definition);
+        let catalog = self.context.catalog;
+        let policy = self.definition;
         let at = policy.policy.span().start;
         if policy.every.is_none() {
             self.report_absence(at, "the policy must have an [event] section or set `every`");
@@ -163,7 +165,8 @@ impl<'a> PolicyCompiler<'a> {
     }
 
     pub(super) fn schedule(&mut self) -> Option<Schedule> {
-        let (policy, every) = (self.definition, self.definition.every.as_ref()?);
+        let policy = self.definition;
+        let every = self.definition.every.as_ref()?;
         if policy.event.is_some() {
             self.diagnostics.error(every.span().start, "a policy cannot have both `every` and [event]");
         }

@@ -24,7 +24,9 @@ type Stream<'a> = (&'a PublishDefinition, &'a (TableId, Vec<ColumnSource>));
 impl PolicyCompiler<'_> {
     pub(super) fn validate(&mut self, policy: &Policy, types: &ValueTypes) {
         let definition = self.definition;
-        (0..policy.sources.entities.len()).for_each(|entity| self.check_entity(policy, entity));
+        for entity in 0..policy.sources.entities.len() {
+            self.check_entity(policy, entity);
+        }
         let alerts = definition.alerts.as_ref().zip(policy.outputs.alerts.as_ref());
         if let Some(alerts) = alerts.filter(|_| !self.is_synchronous() || policy.outputs.alerts_if_late) {
             self.check_stream(policy, types, alerts);
@@ -49,10 +51,12 @@ impl PolicyCompiler<'_> {
     /// Checks that rules can find an entity's rows. The key types must be compatible, and the rows must be in
     /// a partition that the transaction can read.
     fn check_entity(&mut self, policy: &Policy, number: usize) {
-        let (catalog, entity, program) =
-            (self.context.catalog, &policy.sources.entities[number], &policy.logic.program);
+        let catalog = self.context.catalog;
+        let entity = &policy.sources.entities[number];
+        let program = &policy.logic.program;
         let at = self.definition.entities.0[number].1.span().start;
-        let (column, event_type) = (&policy.event.names[entity.value], entity.key_type);
+        let column = &policy.event.names[entity.value];
+        let event_type = entity.key_type;
         let read = entity.histories_read(number, program);
         let is_set = policy
             .logic
@@ -63,7 +67,8 @@ impl PolicyCompiler<'_> {
         for (id, is_scattered) in
             read.map(|it| (it.table, it.is_scattered)).chain(entity.row.zip(Some(false)))
         {
-            let (table, name) = (catalog.table(id), &catalog.table(id).name);
+            let table = catalog.table(id);
+            let name = &catalog.table(id).name;
             let Some(key_type) = table.column(column).map(|key| table.columns[key].column_type) else {
                 continue;
             };
@@ -96,11 +101,12 @@ impl PolicyCompiler<'_> {
 
     /// Checks that the policy's history name does not resolve to another table or time column.
     fn check_history(&mut self, policy: &Policy, definition: &EventDefinition) {
-        let (name, catalog) = (definition.history_name(), self.context.catalog);
+        let name = definition.history_name();
+        let catalog = self.context.catalog;
         let mut histories = self.context.histories.iter();
         let Some(known) = histories.find(|known| known.name.eq_ignore_ascii_case(&name)) else { return };
-        let (table, time) =
-            (&catalog.table(known.table).name, &catalog.table(known.table).columns[known.time].name);
+        let table = &catalog.table(known.table).name;
+        let time = &catalog.table(known.table).columns[known.time].name;
         let found = match known.table == policy.event.table {
             true if time.eq_ignore_ascii_case(definition.time.get_ref()) => return,
             true => format!("the rows of {table} ordered by {time}"),
@@ -114,8 +120,10 @@ impl PolicyCompiler<'_> {
 
     /// Checks for the indexes that labels and late-event alerts need.
     fn check_event_table(&mut self, policy: &Policy, definition: &EventDefinition) {
-        let (table, at) = (self.context.catalog.table(policy.event.table), definition.table.span().start);
-        let (name, time) = (&table.name, definition.time.get_ref());
+        let table = self.context.catalog.table(policy.event.table);
+        let at = definition.table.span().start;
+        let name = &table.name;
+        let time = definition.time.get_ref();
         let home = table.partition_column.map_or("", |column| &table.columns[column].name);
         if !policy.event.label_columns.is_empty() && RowPath::of(&policy.event, table).is_none() {
             let message = format!(
@@ -135,7 +143,8 @@ impl PolicyCompiler<'_> {
 
     /// Checks that no column with a decision field is also a label or a caller input.
     fn check_decision_columns(&mut self, policy: &Policy, definition: &EventDefinition) {
-        let (event, at) = (&policy.event, definition.table.span().start);
+        let event = &policy.event;
+        let at = definition.table.span().start;
         for (column, (name, source)) in event.column_names.iter().zip(&event.column_sources).enumerate() {
             let ColumnSource::Output(_) = source else { continue };
             if event.label_columns.iter().any(|(_, later)| *later == column) {
@@ -160,15 +169,18 @@ impl PolicyCompiler<'_> {
         types: &ValueTypes,
         (definition, (id, column_sources)): Stream<'_>,
     ) {
-        let (stream, at, home) =
-            (self.context.catalog.table(*id), definition.stream.span().start, policy.home());
+        let stream = self.context.catalog.table(*id);
+        let at = definition.stream.span().start;
+        let home = policy.home();
         self.check_column_sources(policy, types, *id, column_sources, at);
         let is_colocated = |key: usize| {
             column_sources.get(key) == Some(&ColumnSource::Value(home))
                 && stream.columns[key].column_type.is_key_compatible(types[home].0)
         };
         if !stream.partition_column.is_none_or(is_colocated) {
-            let (name, column, key_type) = (&stream.name, &policy.event.names[home], types[home].0);
+            let name = &stream.name;
+            let column = &policy.event.names[home];
+            let key_type = types[home].0;
             let message = format!(
                 "rows of {name} are written in the event's partition; partition it on {column} {key_type}"
             );
@@ -254,7 +266,8 @@ fn source_requirements(
     let text = |max| Some(Type::Varchar { max, in_bytes: true });
     match source {
         ColumnSource::Value(value) => {
-            let ((source_type, is_nullable), event) = (types[value], &policy.event);
+            let (source_type, is_nullable) = types[value];
+            let event = &policy.event;
             let has_no_default = event.defaults.get(value).is_some_and(Value::is_null);
             (Some(source_type), is_nullable && has_no_default && !event.now_values.contains(&value))
         }

@@ -93,7 +93,8 @@ fn lost_timers(policies: &Policies, after: &Policies) -> impl Iterator<Item = St
 /// Returns a warning for each action that appears to be renamed, both in decisions and in the rules that test
 /// for it.
 fn renamed_actions(policies: &Policies, after: &Policies) -> Vec<String> {
-    let (compared_before, compared_after) = (compared_strings(policies), compared_strings(after));
+    let compared_before = compared_strings(policies);
+    let compared_after = compared_strings(after);
     let mut warnings = Vec::new();
     for (was, now) in policies.iter().filter_map(|it| Some((it, after.get(&it.id.pack, &it.id.name)?))) {
         let [old, new] = [was, now].map(|it| {
@@ -152,7 +153,8 @@ fn changed_lists(policies: &Policies, after: &Policies) -> impl Iterator<Item = 
         (Matching::Network, _) => "networks".to_string(),
     };
     initial_entries(policies).into_keys().filter_map(move |list| {
-        let (was, is) = (described(policies.list_format(list)?), described(after.list_format(list)?));
+        let was = described(policies.list_format(list)?);
+        let is = described(after.list_format(list)?);
         (was != is).then(|| {
             format!(
                 "list {list} changed from {was} to {is}, but existing entries are not converted and may \

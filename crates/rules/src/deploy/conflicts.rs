@@ -153,7 +153,8 @@ fn reject(pack: &PackDef, found: Vec<Diagnostic>) -> Result<(), PackError> {
 
 /// Rejects a catalog in which a policy cannot run correctly.
 fn check_policies(after: &CompiledCatalog) -> Result<(), PackError> {
-    let (mut custom_policies, all) = (Vec::<&Policy>::new(), after.policies());
+    let mut custom_policies = Vec::<&Policy>::new();
+    let all = after.policies();
     for (pack, compiled) in after.packs() {
         for policy in compiled.iter().flat_map(|compiled| &compiled.policies) {
             let plaintext = tokens::plaintext_conflict(policy, &all);
@@ -218,7 +219,8 @@ fn time_column_conflict<'a>(
     });
     read.find_map(|path| {
         let table = after.table(path.table);
-        let (name, now) = (&table.name, ordering_time(table)?);
+        let name = &table.name;
+        let now = ordering_time(table)?;
         let was = ordering_time(before.table(before.find(name)?)).filter(|was| *was != now)?;
         let is_event_table =
             |other: &Arc<Policy>| other.event.table == path.table && other.trigger.schedule.is_none();
@@ -248,8 +250,10 @@ fn holder_type_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>)>
                 continue;
             }
             if let Some((other, theirs)) = holders.iter().find(|(_, other)| is_incompatible(other)) {
-                let (name, own, theirs, other) =
-                    (&entity.name, entity.key_type, theirs.key_type, &other.id.name);
+                let name = &entity.name;
+                let own = entity.key_type;
+                let theirs = theirs.key_type;
+                let other = &other.id.name;
                 let message = format!(
                     "{name} is {own} here but {theirs} in policy {other}, so its ledger entries would not \
                      be found"
@@ -273,7 +277,8 @@ fn plaintext_key_conflict(pack: &[Arc<Policy>]) -> Option<(&Policy, Conflict<'_>
             .filter(|_| !entity.is_token)?
             .id
             .name;
-        let (name, column) = (&entity.name, &policy.event.names[entity.value]);
+        let name = &entity.name;
+        let column = &policy.event.names[entity.value];
         let message =
             format!("policy {other} tokenizes the key of {name}; add {column} to tokens in [event]");
         Some((policy, Conflict { subject: &policy.id.name, message }))
@@ -310,7 +315,8 @@ fn missing_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
 
 /// Detects a topic that does not execute its policy. Records would be acknowledged but never evaluated.
 fn diverted_topic<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'a>> {
-    let (name, procedure) = (&policy.trigger.kafka.as_ref()?.topic, &policy.trigger.procedure);
+    let name = &policy.trigger.kafka.as_ref()?.topic;
+    let procedure = &policy.trigger.procedure;
     let topic = catalog.topic(name)?;
     let runs_policy =
         matches!(&topic.source, TopicSource::Procedure(runs) if runs.eq_ignore_ascii_case(procedure));
@@ -342,7 +348,9 @@ fn narrow_column<'a>(policy: &'a Policy, catalog: &Catalog) -> Option<Conflict<'
             if let Some(text) =
                 texts.iter().find(|text| convert(&Value::from(**text), column.column_type).is_err())
             {
-                let (table, name, column_type) = (&table.name, &column.name, column.column_type);
+                let table = &table.name;
+                let name = &column.name;
+                let column_type = column.column_type;
                 let message = format!(
                     "{text} does not fit in {table}.{name} of type {column_type}; use a wider VARCHAR"
                 );

@@ -303,7 +303,8 @@ pub fn proposals_of_others<'h>(
 ) -> Vec<(&'h str, DeploymentTerms)> {
     let mut authors = BTreeSet::from([author.to_lowercase()]);
     let open = history.iter().rev().take_while(|entry| !entry.activates_ruleset());
-    let (mut proposals, mut has_later_demotion) = (Vec::new(), false);
+    let mut proposals = Vec::new();
+    let mut has_later_demotion = false;
     for entry in open {
         has_later_demotion |= entry.kind == DeploymentKind::Demotion;
         if entry.endorsement().is_some_and(|it| it.sha256 == sha256 && is_authorized(it.proposer))
@@ -340,7 +341,8 @@ pub(crate) fn procedures() -> [Procedure; 3] {
 }
 
 fn propose(tx: &mut Tx<'_>, call: Propose) -> Result<(), Abort> {
-    let (at, ruleset) = (tx.now_us(), call.proposal.ruleset);
+    let at = tx.now_us();
+    let ruleset = call.proposal.ruleset;
     tx.tollgate_rulesets().upsert(TollgateRulesets { pack: PROPOSALS, ruleset, at, ddl: &call.ddl })?;
     record(tx.store_mut(), &call.proposal, at)
 }
@@ -366,7 +368,7 @@ fn read(tx: &mut Tx<'_>, DeploymentsRead { pack }: DeploymentsRead) -> Result<Ve
         *count += 1;
         *count <= HISTORY_MAX
     };
-    let recent = Vec::from_iter(rows(tx.store(), &pack).into_iter().rev().filter(is_recent));
+    let recent: Vec<_> = rows(tx.store(), &pack).into_iter().rev().filter(is_recent).collect();
     Ok(recent.iter().rev().filter_map(Deployment::from_row).collect())
 }
 

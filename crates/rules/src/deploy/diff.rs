@@ -32,7 +32,9 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
         let [mut before, mut after] = match texts.map(str::parse::<toml::Table>) {
             [Ok(before), Ok(after)] if file.ends_with(".toml") => [before, after].map(|table| {
                 let mut keys = BTreeMap::new();
-                table.iter().for_each(|(key, value)| flatten(key, value, &mut keys));
+                for (key, value) in table.iter() {
+                    flatten(key, value, &mut keys);
+                }
                 keys
             }),
             _ if models.contains(file) => {
@@ -42,7 +44,8 @@ pub fn between(before: &PackDef, after: &PackDef) -> Vec<Difference> {
                 .map(|lines| lines.map(|lines| (String::new(), lines)).into_iter().collect()),
         };
         for key in before.keys().chain(after.keys()).cloned().collect::<BTreeSet<_>>() {
-            let (before, after) = (before.remove(&key), after.remove(&key));
+            let before = before.remove(&key);
+            let after = after.remove(&key);
             if before != after {
                 found.push(Difference { file: file.clone(), key, before, after });
             }
@@ -69,7 +72,7 @@ pub fn overwritten(base: &PackDef, active: &PackDef, candidate: &PackDef) -> Vec
         // Added and removed rules are reported under their own keys.
         Some(_) if local.key.ends_with(" order") => {
             let [before, after] = [&local.before, &local.after]
-                .map(|names| Vec::from_iter(names.iter().flat_map(|names| names.split(", "))));
+                .map(|names| names.iter().flat_map(|names| names.split(", ")).collect::<Vec<_>>());
             is_reordered(&before, &after)
         }
         Some(_) => true,
@@ -162,7 +165,7 @@ fn lines([before, after]: [&str; 2], is_table: bool) -> [Option<String>; 2] {
         (!unique.is_empty()).then(|| unique.join("\n"))
     });
     let has_order_change =
-        is_table && is_reordered(&Vec::from_iter(before.lines()), &Vec::from_iter(after.lines()));
+        is_table && is_reordered(&before.lines().collect::<Vec<_>>(), &after.lines().collect::<Vec<_>>());
     if unique == [None, None] || has_order_change {
         [before, after].map(|text| Some(text.to_string()))
     } else {
@@ -179,9 +182,10 @@ mod tests {
         let diff = |file: &str, texts: [&str; 2]| {
             let [before, after] =
                 texts.map(|text| PackDef { name: "p".into(), files: vec![(file.into(), text.into())] });
-            Vec::from_iter(
-                between(&before, &after).into_iter().map(|it| format!("{}: {}", it.key, it.after.unwrap())),
-            )
+            between(&before, &after)
+                .into_iter()
+                .map(|it| format!("{}: {}", it.key, it.after.unwrap()))
+                .collect::<Vec<_>>()
         };
         let [one, other] = ["http.body = { a = 'a', b = 'b' }", "http.body = { b = 'b', a = 'a' }"];
         assert_eq!(diff("p.toml", [one, other]), ["http.body order: b, a"]);

@@ -173,7 +173,8 @@ fn lint_rules(policy: &Policy, mut warn: impl FnMut(usize, String)) {
 
 /// Returns the actions that appear to be misspelled, each with a warning.
 fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(&'p str, String)> {
-    let (mut found, mut spellings) = (Vec::new(), BTreeMap::new());
+    let mut found = Vec::new();
+    let mut spellings = BTreeMap::new();
     for (action, _) in &policy.logic.actions {
         let is_declared = definition.actions.0.iter().any(|(known, _)| known == action);
         let message = if let Some(other) = spellings.insert(action.to_uppercase(), action) {
@@ -192,7 +193,7 @@ fn lint_spelling<'p>(policy: &'p Policy, definition: &PolicyDefinition) -> Vec<(
 /// points measure risk.
 fn lint_points(policy: &Policy) -> Option<String> {
     let scoring = policy.logic.scoring.as_ref().filter(|scoring| scoring.formula.is_none())?;
-    let actions = Vec::from_iter(scoring.scores.iter().map(|score| &scoring.level((*score).into()).action));
+    let actions: Vec<_> = scoring.scores.iter().map(|score| &scoring.level((*score).into()).action).collect();
     let strictness = |action: &str| (policy.logic.outcome(action) as u8).min(Outcome::Reject as u8);
     let [fewer, more] = actions.array_windows().find(|[fewer, more]| strictness(more) < strictness(fewer))?;
     Some(format!(
@@ -221,7 +222,8 @@ fn lint_levels(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
 
 /// Finds event and stream columns that do not receive the value that their name suggests.
 fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, String)> {
-    let (event, mut found) = (&policy.event, Vec::new());
+    let event = &policy.event;
+    let mut found = Vec::new();
     let Some(at) = definition.event.as_ref().map(|event| event.table.span().start) else { return found };
     for (name, source) in
         event.column_names.iter().zip(&event.column_sources).filter(|_| policy.logic.scoring.is_none())
@@ -241,9 +243,11 @@ fn lint_columns(catalog: &Catalog, policy: &Policy, definition: &PolicyDefinitio
     else {
         return found;
     };
-    let (at, stream) = (publish.stream.span().start, catalog.table(*stream));
+    let at = publish.stream.span().start;
+    let stream = catalog.table(*stream);
     for (column, source) in stream.columns.iter().zip(column_sources) {
-        let (stream, name) = (&stream.name, column.name.to_ascii_lowercase());
+        let stream = &stream.name;
+        let name = column.name.to_ascii_lowercase();
         let message = match source {
             // A misspelled column would always be NULL.
             ColumnSource::Default if column.nullable && !column.has_default() => {
@@ -312,7 +316,8 @@ fn lint_writes(policy: &Policy, definition: &PolicyDefinition) -> Vec<(usize, St
 
 /// Finds definitions that would keep some events from being decided. `all` holds the pack's policies.
 fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl Iterator<Item = String> {
-    let (event, table) = (&policy.event, catalog.table(policy.event.table));
+    let event = &policy.event;
+    let table = catalog.table(policy.event.table);
     let is_entity_key = |column: &usize| {
         let mut values =
             policy.sources.entities.iter().map(|entity| entity.value).filter(|it| Some(*it) != event.id);
@@ -321,7 +326,7 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl 
     let mut keys = table.primary_key.iter().chain(&table.uniques);
     let key_warning = keys.find(|key| key.columns.iter().all(is_entity_key)).map(|key| {
         let columns =
-            Vec::from_iter(key.columns.iter().map(|column| &*event.column_names[*column])).join(", ");
+            key.columns.iter().map(|column| &*event.column_names[*column]).collect::<Vec<_>>().join(", ");
         format!("a unique key of {} allows only one event with the same {columns}", table.name)
     });
     let has_ids = |policy: &Policy| policy.stores_decisions() && policy.event.id.is_some();
@@ -343,11 +348,13 @@ fn lint_events(catalog: &Catalog, policy: &Policy, all: &[Arc<Policy>]) -> impl 
 fn lint_windows(catalog: &Catalog, policy: &Policy, mut warn: impl FnMut(&str, String)) {
     for window in policy.logic.program.windows() {
         let history = policy.sources.entities[window.entity].histories[window.history];
-        let (table, time) =
-            (catalog.table(history.table), Slot::Fixed { offset: history.time_offset as u32 });
+        let table = catalog.table(history.table);
+        let time = Slot::Fixed { offset: history.time_offset as u32 };
         let ttl = table.ttl.as_ref().filter(|ttl| table.layout.slots[ttl.column] == time);
         if let Some(ttl) = ttl.filter(|ttl| ttl.period_us < window.reach_us) {
-            let (text, name, retention) = (&window.text, &table.name, format_duration(ttl.period_us));
+            let text = &window.text;
+            let name = &table.name;
+            let retention = format_duration(ttl.period_us);
             let message = format!(
                 "`{text}` looks back further than the {retention} retention period of {name} (USING TTL)"
             );
@@ -383,10 +390,11 @@ fn lint_operands(
         BTreeSet::from_iter(actions.map(|(action, _)| action.as_str()))
     };
     let comparisons = policy.logic.program.text_comparisons().into_iter().take(COMPARISONS_MAX);
-    let comparisons =
-        Vec::from_iter(comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))));
-    let (mut actions, mut compared, mut reported) =
-        (BTreeMap::new(), BTreeMap::<_, BTreeSet<&str>>::new(), BTreeSet::new());
+    let comparisons: Vec<_> =
+        comparisons.filter_map(|it| Some((policy.column_of(catalog, it.operand)?, it))).collect();
+    let mut actions = BTreeMap::new();
+    let mut compared = BTreeMap::<_, BTreeSet<&str>>::new();
+    let mut reported = BTreeSet::new();
     for (column, TextComparison { text, scope, .. }) in &comparisons {
         let actions = actions.entry(*column).or_insert_with(|| actions_in(*column));
         compared.entry((*column, *scope)).or_default().extend(actions.get(text));
@@ -426,7 +434,7 @@ fn lint_action(text: &str, actions: &BTreeSet<&str>, compared: &BTreeSet<&str>) 
     if actions.is_empty() || actions.contains(text) {
         return None;
     }
-    let first = Vec::from_iter(actions.iter().copied().take(ACTIONS_MAX));
+    let first: Vec<_> = actions.iter().copied().take(ACTIONS_MAX).collect();
     if let Some(suggestion) =
         nearest(text, first.iter().copied()).filter(|suggestion| !compared.contains(suggestion))
     {

@@ -170,13 +170,17 @@ pub(super) fn read(
         return Err(member_error(root, "must occur exactly once"));
     };
     check_namespaces(document, root)?;
-    let (message, created) = (required(root, &["GrpHdr", "MsgId"])?, required(root, &["GrpHdr", "CreDtTm"])?);
+    let message = required(root, &["GrpHdr", "MsgId"])?;
+    let created = required(root, &["GrpHdr", "CreDtTm"])?;
     // Look up shared values only once, because each lookup scans past all the transactions.
     let texts_of = |element| inputs.iter().map(|input| find(element, &input.path)).collect::<Vec<_>>();
-    let (message_values, mut events, mut groups) = (texts_of(root), Vec::new(), Vec::new());
+    let message_values = texts_of(root);
+    let mut events = Vec::new();
+    let mut groups = Vec::new();
     for (parent, transactions) in transactions(kind, root, transaction)? {
         let id = (kind == Kind::Initiation).then(|| required(parent, &["PmtInfId"])).transpose()?;
-        let (group_values, mut group) = (texts_of(parent), Group { id, transactions: Vec::new() });
+        let group_values = texts_of(parent);
+        let mut group = Group { id, transactions: Vec::new() };
         for transaction in transactions {
             let number = events.len() + 1;
             let member = |position: usize, input: &Input| match input.path[0].as_str() {
@@ -248,7 +252,7 @@ fn amount(kind: Kind, transaction: Element<'_>, within: &[&str]) -> Result<Optio
             |parents: Vec<_>, name: &&str| parents.into_iter().flat_map(|it| children(it, name)).collect();
         path.iter().fold(vec![transaction], step)
     };
-    match Vec::from_iter(paths.iter().flat_map(all_at))[..] {
+    match paths.iter().flat_map(all_at).collect::<Vec<_>>()[..] {
         [] => Ok(None),
         [amount] if amount.children().any(|child| child.is_element()) => Err(ELEMENT_IN_TEXT.to_string()),
         [amount] => find(amount, within),
@@ -304,7 +308,8 @@ impl References {
                 None => statuses,
             };
         }
-        let (declaration, report) = (r#"<?xml version="1.0" encoding="UTF-8"?>"#, element(root, &report));
+        let declaration = r#"<?xml version="1.0" encoding="UTF-8"?>"#;
+        let report = element(root, &report);
         format!("{declaration}\n<Document xmlns=\"{NAMESPACE}{name}.001.{version}\">{report}</Document>\n")
             .into()
     }

@@ -39,7 +39,8 @@ impl Layout {
             _ => return None,
         };
         let length = rest.trim_start_matches('.');
-        let (prefix, length_max) = (rest.len() - length.len(), length.parse().ok()?);
+        let prefix = rest.len() - length.len();
+        let length_max = length.parse().ok()?;
         (prefix <= 4 && (1..10_000).contains(&length_max)).then_some(Layout { content, prefix, length_max })
     }
 }
@@ -243,7 +244,8 @@ impl Request<'_> {
             // The ID has the layout of field 90, so a reversal's `original` equals the ID of the reversed
             // request.
             "id" => {
-                let (trace, acquirer) = (self.text(11)?, self.text(32).unwrap_or(""));
+                let trace = self.text(11)?;
+                let acquirer = self.text(32).unwrap_or("");
                 // Terminals often omit the transmission time. The trace number alone would soon repeat.
                 let time = match [7, 13, 12].map(|number| self.text(number)) {
                     [Some(sent), ..] => sent.to_string(),
@@ -276,7 +278,8 @@ impl Request<'_> {
         fields.sort_unstable();
         let bitmap: u128 = fields.iter().map(|(number, _)| bit(*number)).sum();
         let (bitmap, length) = if bitmap as u64 == 0 { (bitmap, 8) } else { (bitmap | bit(1), 16) };
-        let (mti, bitmap) = (format!("{:04}", self.mti + 10).into_bytes(), &bitmap.to_be_bytes()[..length]);
+        let mti = format!("{:04}", self.mti + 10).into_bytes();
+        let bitmap = &bitmap.to_be_bytes()[..length];
         let mut out = match self.encoding {
             Encoding::Ascii => [&mti, hexadecimal(bitmap).as_bytes()].concat(),
             Encoding::Binary => [&mti, bitmap].concat(),

@@ -158,7 +158,8 @@ fn evaluate(
     Assignment { slot, formula, .. }: &Assignment,
     slots: &[Value],
 ) -> Result<Value, String> {
-    let (column, is_tokenized) = (&table.parameters[*slot], table.tokens.contains(slot));
+    let column = &table.parameters[*slot];
+    let is_tokenized = table.tokens.contains(slot);
     // A caller can send a token in place of a number. Expressions must not mistake it for the number.
     let holds_token = |value: &Value| matches!(value, Value::Varchar(text) if is_token(text));
     let mut sent_tokens =

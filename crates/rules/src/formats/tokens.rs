@@ -104,7 +104,8 @@ pub(super) fn tokenize(
     key: Option<&TokenKey>,
     parameters: &[u8],
 ) -> Result<Vec<u8>, ParameterError> {
-    let (mut reader, declared) = (ParamReader::new(parameters)?, &event_table.parameters);
+    let mut reader = ParamReader::new(parameters)?;
+    let declared = &event_table.parameters;
     if reader.total() > declared.len() {
         return Err(ParameterError::count(&trigger.procedure, declared.len(), reader.total()));
     }
@@ -146,10 +147,8 @@ fn mask(reason: &str) -> String {
 
 /// Replaces each `token(4111111111111111)` in a test case file with the token.
 pub fn expand(cases: &str) -> String {
-    let (call, key) = (
-        Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("the regex is valid"),
-        TokenKey::for_test_cases(),
-    );
+    let call = Regex::new(r"\btoken\(((?:[^()]|\([^()]*\))*)\)").expect("the regex is valid");
+    let key = TokenKey::for_test_cases();
     let token = |call: &Captures<'_>| key.token(&call[1]).unwrap_or_else(|| call[0].to_string());
     call.replace_all(cases, token).into_owned()
 }

@@ -69,9 +69,10 @@ pub(crate) fn tables_of<'a>(
 impl Exposure {
     /// Analyzes a policy that was compiled against `catalog`.
     pub fn of(policy: &Policy, catalog: &Catalog) -> Exposure {
-        let (event, program) = (&policy.event, &policy.logic.program);
+        let event = &policy.event;
+        let program = &policy.logic.program;
         let columns = |table: &TableDef| {
-            Vec::from_iter(table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)))
+            table.visible().iter().map(|it| (it.name.to_ascii_lowercase(), it.personal)).collect::<Vec<_>>()
         };
         let lets = policy
             .logic
@@ -82,9 +83,8 @@ impl Exposure {
             let ColumnSource::Output(OutputField::Computed(key, _)) = source else { return None };
             Some((name.clone(), lower_case_words(policy.logic.computed_text(*key)?).collect()))
         });
-        let severities = Vec::from_iter(
-            policy.logic.rules.iter().filter_map(|rule| Some(program.value_source(rule.severity?))),
-        );
+        let severities: Vec<_> =
+            policy.logic.rules.iter().filter_map(|rule| Some(program.value_source(rule.severity?))).collect();
         let is_text = |source: &ColumnSource| {
             matches!(
                 source,
@@ -172,7 +172,7 @@ impl PersonalNames {
     }
 
     fn with_keys_of(mut self, policy: &Exposure) -> PersonalNames {
-        let entities = Vec::from_iter(policy.keys.iter().filter(|(_, key)| self.occurs_in(key)));
+        let entities: Vec<_> = policy.keys.iter().filter(|(_, key)| self.occurs_in(key)).collect();
         self.entities.extend(entities.into_iter().map(|(entity, _)| entity.clone()));
         self.has_personal_id |= policy.id.iter().any(|id| self.occurs_in(id));
         self.has_personal_decision_id |=

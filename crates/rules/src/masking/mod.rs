@@ -38,7 +38,8 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
     });
     let mut found = BTreeSet::new();
     for (rules, (table, column_sources)) in decision_outputs.map(|it| (policy, it)).chain(alert_outputs) {
-        let (personal, table) = (PersonalNames::of(rules, catalog), catalog.table(table));
+        let personal = PersonalNames::of(rules, catalog);
+        let table = catalog.table(table);
         let is_copy = |source: &ColumnSource| match source {
             ColumnSource::Output(OutputField::Reasons | OutputField::Customer) => {
                 personal.has_personal_reason
@@ -72,7 +73,8 @@ pub(crate) fn warnings(policy: &Policy, catalog: &Catalog) -> BTreeSet<String> {
             )
         }));
     }
-    let (personal, names) = (PersonalNames::of(policy, catalog), &policy.event.names);
+    let personal = PersonalNames::of(policy, catalog);
+    let names = &policy.event.names;
     if let Some(id) = policy.event.id.filter(|_| personal.has_personal_id) {
         found.insert(format!(
             "event ID {} is personal, but users who can read decisions can confirm a guessed ID, and \
@@ -170,15 +172,16 @@ pub fn mask_entries<'a>(
     writes: impl Fn(&Policy) -> bool,
     response: &mut Json,
 ) -> bool {
-    let (catalog, mut masker) = (context.catalog, Masker::new(context, &[]));
+    let catalog = context.catalog;
+    let mut masker = Masker::new(context, &[]);
     let writers = context.policies.iter().filter(|policy| writes(policy));
     // The rule that wrote an entry may have been removed, so include every history that it could have read.
     let reachable_tables = |policy: &'a Arc<Policy>| {
         let histories = policy.sources.entities.iter().flat_map(|entity| &entity.histories);
         tables_of(policy, catalog).chain(histories.map(|history| catalog.table(history.table)))
     };
-    let read = Vec::from_iter(writers.flat_map(reachable_tables));
-    let tables = if read.is_empty() { Vec::from_iter(catalog.tables.iter()) } else { read };
+    let read: Vec<_> = writers.flat_map(reachable_tables).collect();
+    let tables = if read.is_empty() { catalog.tables.iter().collect::<Vec<_>>() } else { read };
     if tables.into_iter().any(has_personal_column) {
         masker.entries(response);
     }
@@ -222,12 +225,16 @@ impl<'a> Masker<'a> {
                 if inputs.any(|pair| pair[0].as_str().is_some_and(|text| scope.personal.occurs_in(text))) {
                     members.retain(|name, _| name != "contributions" && name != "method");
                 }
-                members.iter_mut().for_each(|(name, member)| self.member(name, member, &scope, parent));
+                for (name, member) in members.iter_mut() {
+                    self.member(name, member, &scope, parent);
+                }
                 let histories = members.get("histories").and_then(Json::as_array);
                 if histories
                     .is_some_and(|all| all.iter().any(|history| self.has_personal_key(history, parent)))
                 {
-                    members.get_mut("key").into_iter().for_each(|key| self.hide(key));
+                    for key in members.get_mut("key") {
+                        self.hide(key);
+                    }
                 }
             }
             _ => {}
@@ -326,7 +333,9 @@ impl<'a> Masker<'a> {
             ("seen" | "inputs", Json::Array(pairs)) => {
                 let is_personal =
                     |pair: &&mut Json| pair[0].as_str().is_some_and(|text| personal.occurs_in(text));
-                pairs.iter_mut().filter(is_personal).for_each(|pair| self.hide(&mut pair[1]));
+                for pair in pairs.iter_mut().filter(is_personal) {
+                    self.hide(&mut pair[1]);
+                }
             }
             ("event", id) if personal.has_personal_id => self.hide(id),
             ("id", id) if personal.has_personal_decision_id => self.hide(id),

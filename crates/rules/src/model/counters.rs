@@ -36,7 +36,9 @@ impl DecisionCounters {
         // Only this thread writes these counters, so a separate load and store cannot lose an update.
         let add = |count: &AtomicU64| count.store(load(count).wrapping_add(1), Ordering::Relaxed);
         add(&local[outcome as usize]);
-        hits.iter().for_each(|hit| add(&local[OUTCOMES + usize::from(*hit)]));
+        for hit in hits.iter() {
+            add(&local[OUTCOMES + usize::from(*hit)]);
+        }
     }
 
     /// Returns the total number of decisions.

@@ -48,7 +48,8 @@ impl ScoreFormula {
         observed: &ObservedEvent<'_>,
         points: i64,
     ) -> Result<i16, Missing> {
-        let (program, event) = (&logic.program, self.event(observed.event, points));
+        let program = &logic.program;
+        let event = self.event(observed.event, points);
         let observed @ ObservedEvent { at_us, observations, .. } =
             ObservedEvent { event: &event, ..*observed };
         let score = match program.value(self.expression, &event, at_us, observations) {
@@ -82,7 +83,8 @@ pub struct Level {
 impl Scoring {
     /// Returns the total points of the matched rules, with each group capped.
     pub fn points<'a>(&self, hits: impl Iterator<Item = &'a Rule>) -> i64 {
-        let (mut points, mut groups) = (0, [0; GROUPS_MAX]);
+        let mut points = 0;
+        let mut groups = [0; GROUPS_MAX];
         for rule in hits {
             match rule.group {
                 Some(group) => groups[group] += rule.points,

@@ -62,12 +62,13 @@ impl EntityPath {
 
     /// Rejects a plaintext key if the entity is tokenized.
     pub fn check_token(&self, text: &str) -> Result<(), ValueError> {
-        match self.is_token && !is_token(text) {
-            true => Err(ValueError::Invalid(format!(
+        if self.is_token && !is_token(text) {
+            Err(ValueError::Invalid(format!(
                 "{} keys are tokenized; get the token from POST /api/v1/tokens",
                 self.name
-            ))),
-            false => Ok(()),
+            )))
+        } else {
+            Ok(())
         }
     }
 
@@ -117,9 +118,10 @@ impl HistoryPath {
     /// Returns the access path by key and time, or `None` if only a full scan would work.
     pub fn find(table: &TableDef, id: TableId, key: usize, time: usize) -> Option<HistoryPath> {
         let Slot::Fixed { offset } = table.layout.slots[time] else { return None };
-        let index = match table.kind == TableKind::Table(TableOrganization::History { key, time }) {
-            true => None,
-            false => Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?),
+        let index = if table.kind == TableKind::Table(TableOrganization::History { key, time }) {
+            None
+        } else {
+            Some(table.indexes.iter().position(|index| index.columns.starts_with(&[key, time]))?)
         };
         let is_scattered = table.partition_column.is_some_and(|column| column != key);
         Some(HistoryPath {

@@ -34,7 +34,8 @@ impl Texts {
     #[inline]
     pub fn fill<T>(&mut self, sources: impl Iterator<Item = T>, mut write: impl FnMut(T, &mut String)) {
         self.clear();
-        let (mut hashes, mut checked) = ([0; HASH_WORDS], 0);
+        let mut hashes = [0; HASH_WORDS];
+        let mut checked = 0;
         for source in sources {
             let start = self.buffer.len();
             write(source, &mut self.buffer);
@@ -65,16 +66,21 @@ impl Texts {
     fn remove_duplicates(&mut self, mut index: usize, hashes: &mut [u64; HASH_WORDS]) {
         let mut start = self.start_of(index);
         while let Some(end) = self.ends.get(index).map(|end| *end as usize) {
-            let (text, next) = (&self.buffer.as_bytes()[start..end], end + SEPARATOR.len());
+            let text = &self.buffer.as_bytes()[start..end];
+            let next = end + SEPARATOR.len();
             let hash = (rough_hash(text) >> (u64::BITS - HASH_BITS)) as usize;
-            let (word, bit) = (&mut hashes[hash / 64], 1 << (hash % 64));
+            let word = &mut hashes[hash / 64];
+            let bit = 1 << (hash % 64);
             if *word & bit != 0 && self.iter().take(index).any(|known| known.as_bytes() == text) {
                 self.buffer.drain(start..next);
                 self.ends.remove(index);
-                self.ends[index..].iter_mut().for_each(|end| *end -= (next - start) as u32);
+                for end in self.ends[index..].iter_mut() {
+                    *end -= (next - start) as u32;
+                }
             } else {
                 *word |= bit;
-                (index, start) = (index + 1, next);
+                index = index + 1;
+                start = next;
             }
         }
     }
@@ -118,7 +124,8 @@ impl Texts {
 
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &str> {
-        let (mut start, ends) = (0, self.ends.iter().map(|end| *end as usize));
+        let mut start = 0;
+        let ends = self.ends.iter().map(|end| *end as usize);
         ends.map(move |end| &self.buffer[std::mem::replace(&mut start, end + SEPARATOR.len())..end])
     }
 
@@ -148,7 +155,9 @@ fn rough_hash(text: &[u8]) -> u64 {
 impl<'a> FromIterator<&'a str> for Texts {
     fn from_iter<I: IntoIterator<Item = &'a str>>(all: I) -> Texts {
         let mut texts = Texts::default();
-        all.into_iter().for_each(|text| texts.push(text));
+        for text in all {
+            texts.push(text);
+        }
         texts
     }
 }

@@ -80,7 +80,8 @@ fn remove(stores: &mut [&mut Store], backfills: TableId, target: TableId) -> Res
 }
 
 pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, call: BackfillStep) -> Result<bool, Abort> {
-    let (stores, rows_max) = (tx.stores(), call.rows.max(1) as usize);
+    let stores = tx.stores();
+    let rows_max = call.rows.max(1) as usize;
     let catalog = stores[0].catalog().clone();
     let Some(backfills) = catalog.find(BACKFILLS) else { return Ok(false) };
     let rows = stores[0].scan(backfills).map(|row| decode_row(catalog.table(backfills), row.row()));
@@ -113,12 +114,14 @@ fn record_ids(
     from: &[u8],
     rows_max: usize,
 ) -> Result<Option<Vec<u8>>, Abort> {
-    let writers =
-        Vec::from_iter(policies.iter().filter(|it| it.trigger.routing.decision_ids == Some(target)));
+    let writers: Vec<_> =
+        policies.iter().filter(|it| it.trigger.routing.decision_ids == Some(target)).collect();
     let first = writers.first().ok_or_else(|| Abort::user("no active policy uses the decision ID table"))?;
     let decisions = first.sources.system_tables.table_id(TollgateDecisions::ID);
     let from = if from.is_empty() { Bound::Unbounded } else { Bound::Included(from) };
-    let (mut found, mut last_us, mut next) = (Vec::new(), None, None);
+    let mut found = Vec::new();
+    let mut last_us = None;
+    let mut next = None;
     let rows = tx.stores()[partition].index_range(decisions, 0, from, Bound::Unbounded);
     for (count, row) in rows.map(TollgateDecisionsRef::from).enumerate() {
         if last_us.replace(row.at()) != Some(row.at()) && count >= rows_max {

@@ -50,7 +50,8 @@ struct PolicyCallee {
 
 impl PolicyCallee {
     fn decide(&self, tx: &mut MultiTx<'_>, arguments: &[Value]) -> Result<CalleeResult, Abort> {
-        let (policy, mut parameters) = (&self.policy, Vec::new());
+        let policy = &self.policy;
+        let mut parameters = Vec::new();
         let mut writer = ParamWriter::new(&mut parameters);
         arguments.iter().for_each(|value| _ = writer.put_value(value));
         writer.finish();
@@ -70,8 +71,10 @@ impl PolicyCallee {
                     result.row.push(decided.output_cell(field, ListFormat::Json, scratch).into_value());
                 }
                 let Some(hits) = hits.map(<[u16]>::to_vec) else { return };
-                let (policy, event) = (policy.clone(), decided.decision.event.clone());
-                let (now_us, outcome) = (decided.decision.decided_us, decided.decision.evaluation.outcome);
+                let policy = policy.clone();
+                let event = decided.decision.event.clone();
+                let now_us = decided.decision.decided_us;
+                let outcome = decided.decision.evaluation.outcome;
                 result.on_success = Box::new(move || policy.count(&event, now_us, outcome, &hits));
             })
         })?;

@@ -99,7 +99,8 @@ impl From<RowRef<'_>> for Case {
 
 impl Case {
     fn decode(row: TollgateCasesRef<'_>) -> Case {
-        let (optional, mut members) = (|text: &str| (!text.is_empty()).then(|| text.into()), row.members());
+        let optional = |text: &str| (!text.is_empty()).then(|| text.into());
+        let mut members = row.members();
         Case {
             id: id_of(row.id()),
             policy: row.policy().into(),
@@ -156,7 +157,9 @@ impl Case {
 
     /// Marks a review as closed.
     pub fn record_verdict(&mut self, id: &DecisionId, verdict: &str) {
-        self.members.iter_mut().filter(|member| member.id == *id).for_each(|it| it.is_pending = false);
+        for it in self.members.iter_mut().filter(|member| member.id == *id) {
+            it.is_pending = false;
+        }
         let is_unanimous = self.verdict.as_deref().is_none_or(|earlier| earlier == verdict);
         self.verdict = Some(if is_unanimous { verdict.into() } else { String::new() });
     }
@@ -204,7 +207,9 @@ impl Case {
 
     fn write(&self, tx: &mut Tx<'_>) -> Result<(), Abort> {
         let mut members = Vec::new();
-        self.members.iter().for_each(|member| member.write(&mut members));
+        for member in self.members.iter() {
+            member.write(&mut members);
+        }
         // The bits of a nonnegative float are ordered like its value.
         let rank = |it: Decimal| -(it.0.signum() as i64) * it.to_f64().abs().to_bits() as i64;
         tx.tollgate_cases().upsert(TollgateCases {
@@ -249,7 +254,8 @@ pub(super) fn add_review(
     id: &DecisionId,
     decision: &StoredDecision<'_>,
 ) -> Result<(), Abort> {
-    let (tables, event) = (&policy.sources.system_tables, &policy.event);
+    let tables = &policy.sources.system_tables;
+    let event = &policy.event;
     // An ID can be reused after its decision has expired, which may be before its review has.
     remove_review(tables, tx, id)?;
     let customer = text_of(&decision.event[event.home]).unwrap_or_default();
@@ -306,7 +312,8 @@ pub fn before_delete<'r>(
     rows: impl IntoIterator<Item = RowRef<'r>>,
     now_us: i64,
 ) -> Result<(), Abort> {
-    let (catalog, mut rows) = (store.catalog(), rows.into_iter().peekable());
+    let catalog = store.catalog();
+    let mut rows = rows.into_iter().peekable();
     let has_reviews = rows.peek().is_some() && catalog.table(table).name == "TOLLGATE_REVIEWS";
     if !has_reviews {
         return Ok(());

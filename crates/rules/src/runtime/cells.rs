@@ -81,9 +81,10 @@ impl Cell<'_> {
             (Cell::Text(text), Type::Varchar { max, in_bytes })
                 if field.is_list() || matches!(field, OutputField::Customer | OutputField::Severity) =>
             {
-                let end = match in_bytes || text.len() <= max as usize {
-                    true => text.floor_char_boundary(max as usize),
-                    false => text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at),
+                let end = if in_bytes || text.len() <= max as usize {
+                    text.floor_char_boundary(max as usize)
+                } else {
+                    text.char_indices().nth(max as usize).map_or(text.len(), |(at, _)| at)
                 };
                 writer.put_text(&text[..end])
             }

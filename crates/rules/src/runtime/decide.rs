@@ -142,10 +142,13 @@ fn decide_single_partition(
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let (id, now_us, mut hits) = (id_for(&policy.sources, tx, &event), tx.now_us(), Positions::new());
+    let id = id_for(&policy.sources, tx, &event);
+    let now_us = tx.now_us();
+    let mut hits = Positions::new();
     let mut decided =
         IdentifiedDecision { id, decision: assess(policy, Stores::of(tx), event, &mut hits, buffers)? };
-    let (checkpoint, store) = (tx.checkpoint(), &mut [tx.store_mut()]);
+    let checkpoint = tx.checkpoint();
+    let store = &mut [tx.store_mut()];
     persist(
         policy,
         &mut Partitions::one(store, &policy.sources, now_us, checkpoint),
@@ -181,7 +184,8 @@ pub(super) fn decide_multi_partition(
         return Ok(());
     }
     event_parameters::resolve_time(&policy.event, &mut event, tx.now_us())?;
-    let (id, mut hits) = (id_for(&policy.sources, &mut tx.partition(home), &event), Positions::new());
+    let id = id_for(&policy.sources, &mut tx.partition(home), &event);
+    let mut hits = Positions::new();
     let partitions = &mut Partitions::all(tx, &policy.sources);
     let held = partitions.held_stores();
     let stores = partitions.stores_for(home, &held);
@@ -265,8 +269,10 @@ fn previous_decision(
                 && (*position != event_table.time || event_table.uses_caller_time())
     };
     if let Some(position) = (0..given).find(differs) {
-        let (name, id) = (&event_table.names[position], event_table.id.expect("the event has an ID column"));
-        let (id_name, id) = (&event_table.names[id], &event.values[id]);
+        let name = &event_table.names[position];
+        let id = event_table.id.expect("the event has an ID column");
+        let id_name = &event_table.names[id];
+        let id = &event.values[id];
         return Err(Abort::user(format!(
             "{id_name} {id} was already decided with a different {name}; use a unique ID for each event"
         )));
@@ -313,8 +319,8 @@ pub(super) fn assess<'p>(
     counted: &mut Positions,
     buffers: &mut Buffers,
 ) -> Result<StoredDecision<'p>, Abort> {
-    let (inputs, Stores { home, now_us, .. }) =
-        (StoreInputs::new(&policy.sources, stores, &event.values), stores);
+    let inputs = StoreInputs::new(&policy.sources, stores, &event.values);
+    let Stores { home, now_us, .. } = stores;
     let is_muted = suppression::mute_filter(&policy.event, &policy.sources, home, &event.values, now_us);
     let (evaluation, hits) =
         evaluation::evaluate(&policy.logic, &event.values, event.at_us, &inputs, is_muted, buffers)?;
@@ -346,8 +352,10 @@ pub fn evaluate_in_background(
     outcome: Outcome,
 ) -> Result<bool, Abort> {
     partitions.deliver_copies()?;
-    let (home, all) = (partitions.index_of(&values[policy.event.home]), partitions.held_stores());
-    let (event, mut hits) = (Event { values, at_us, id: None }, Positions::new());
+    let home = partitions.index_of(&values[policy.event.home]);
+    let all = partitions.held_stores();
+    let event = Event { values, at_us, id: None };
+    let mut hits = Positions::new();
     let mut decision =
         assess(policy, partitions.stores_for(home, &all), event, &mut hits, &mut Buffers::default())?;
     drop(all);
@@ -369,7 +377,8 @@ fn row_values(sources: &DataSources, store: &Store, inputs: &impl RuleInputs) ->
     let mut values = Vec::new();
     for (position, entity) in sources.entities.iter().enumerate() {
         let Some(table) = entity.row.filter(|_| !entity.row_columns.is_empty()) else { continue };
-        let (table, row) = (store.catalog().table(table), inputs.row(position));
+        let table = store.catalog().table(table);
+        let row = inputs.row(position);
         let value = |&(column, hash)| (hash, row.map(|row| column_value(table, row, column)));
         values.extend(entity.row_columns.iter().map(value));
     }
@@ -473,10 +482,9 @@ fn evaluate_shadow<'p>(
     event: &[Value],
     at_us: i64,
 ) -> ShadowEvaluation<'p> {
-    let (inputs, is_muted) = (
-        StoreInputs::new(&policy.sources, stores, event),
-        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us),
-    );
+    let inputs = StoreInputs::new(&policy.sources, stores, event);
+    let is_muted =
+        suppression::mute_filter(&policy.event, &policy.sources, stores.home, event, stores.now_us);
     // Shadow rules must never make the live decision fail.
     let Ok((evaluation, _)) =
         evaluation::evaluate(&policy.logic, event, at_us, &inputs, is_muted, &mut Buffers::default())

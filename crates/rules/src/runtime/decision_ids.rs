@@ -29,7 +29,9 @@ pub fn footprint(
     ids: impl IntoIterator<Item = DecisionId>,
 ) -> Option<Footprint> {
     let mut footprint = policy.trigger.routing.decision_ids.map(|_| Footprint::default())?;
-    ids.into_iter().for_each(|id| footprint.add_bytes(ring, &id));
+    for id in ids {
+        footprint.add_bytes(ring, &id);
+    }
     Some(footprint)
 }
 
@@ -68,12 +70,14 @@ pub fn record(
         .as_ref()
         .map(|ttl| retention::expiry_us(policy, decision).saturating_sub(ttl.period_us));
     let mut at_us = decision.decided_us.max(base_us.unwrap_or(i64::MIN));
-    let (now_us, store) = (partitions.now_us, partitions.store_mut(ring.partition_of_bytes(id).into()));
+    let now_us = partitions.now_us;
+    let store = partitions.store_mut(ring.partition_of_bytes(id).into());
     let existing = IndexKey::of(id).find(store, table);
     let existing =
         existing.map(|row| [AT, HOME].map(|it| column_value(store.catalog().table(table), row, it)));
     if let Some([Value::Timestamp(existing_us), existing_token]) = &existing {
-        (at_us, token) = (at_us.max(*existing_us), token.filter(|_| token == existing_token.as_integer()));
+        at_us = at_us.max(*existing_us);
+        token = token.filter(|_| token == existing_token.as_integer());
     }
     let row =
         [Value::Varbinary(id.to_vec()), Value::Timestamp(at_us), token.map_or(Value::Null, Value::BigInt)];
@@ -85,7 +89,8 @@ pub fn record(
 
 /// Removes the ID of an erased decision, unless another partition has a decision with the same ID.
 pub fn forget(tx: &mut MultiTx<'_>, tables: &SystemTables, id: &DecisionId) -> Result<(), Abort> {
-    let (partition, stores) = (usize::from(tx.ring().partition_of_bytes(id)), tx.stores());
+    let partition = usize::from(tx.ring().partition_of_bytes(id));
+    let stores = tx.stores();
     let catalog = stores[partition].catalog().clone();
     for (table, _) in (0..).zip(&catalog.tables).filter(|(_, it)| it.decision_ids_source().is_some()) {
         if IndexKey::of(id).find(stores[partition], table).is_some()

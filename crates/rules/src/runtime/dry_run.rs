@@ -39,7 +39,9 @@ impl Trigger {
 
 /// Builds the dry-run counterpart of a policy's `decision` procedure.
 pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure {
-    let (name, routed, policy) = (policy.trigger.dry_run_procedure(), policy.clone(), policy.clone());
+    let name = policy.trigger.dry_run_procedure();
+    let routed = policy.clone();
+    let policy = policy.clone();
     let read = |policy: &Policy, parameters: &[u8], now_us| {
         event_parameters::read_event(&policy.event, &policy.trigger, parameters, now_us, Vec::new())
     };
@@ -59,7 +61,8 @@ pub(crate) fn procedure(policy: &Arc<Policy>, decision: &Procedure) -> Procedure
         }))
     };
     let mut procedure = Procedure::new(&name, decision.parameters.clone(), decision.kind, code).read_only();
-    (procedure.reads_tables, procedure.is_bounded) = (decision.reads_tables.clone(), decision.is_bounded);
+    procedure.reads_tables = decision.reads_tables.clone();
+    procedure.is_bounded = decision.is_bounded;
     procedure.prepared_parameters.clone_from(&decision.prepared_parameters);
     procedure.with_footprint(move |ring, parameters| routed.footprint(ring, parameters))
 }
@@ -92,7 +95,8 @@ fn respond(
 
 /// Returns the features and model scores, or `None` if other rules made the decision.
 fn details(policy: &Policy, decision: &StoredDecision<'_>) -> Option<[Json; 2]> {
-    let (logic, StoredDecision { event, at_us, .. }) = (&policy.logic, decision);
+    let logic = &policy.logic;
+    let StoredDecision { event, at_us, .. } = decision;
     let is_own = (policy.id.ruleset, &*policy.id.name) == (decision.ruleset, &*decision.policy);
     let observations =
         Observations::decode(&logic.program, &decision.observations).ok().filter(|_| is_own)?;

@@ -48,15 +48,17 @@ fn evaluate_rules<'p>(
 ) -> (Evaluation<'p>, Hits) {
     logic.program.observe_into(&mut buffers.observations, event, at_us, inputs);
     let evaluated = evaluate_conditions(logic, event, at_us, &buffers.observations, &mut is_muted);
-    let (mut hits, mut decided_table) = (Hits::default(), None);
+    let mut hits = Hits::default();
+    let mut decided_table = None;
     for condition in evaluated.hits() {
         let position = logic.rule_position(condition);
         let rule = &logic.rules[position];
         let first_hit_table = rule.first_hit_table;
         if first_hit_table.is_none() || first_hit_table != decided_table {
-            match is_muted(rule) && logic.may_mute(rule) {
-                true => hits.muted.push(position as u16),
-                false => hits.counted.push(position as u16),
+            if is_muted(rule) && logic.may_mute(rule) {
+                hits.muted.push(position as u16)
+            } else {
+                hits.counted.push(position as u16)
             }
             decided_table = first_hit_table.or(decided_table);
         }
@@ -157,8 +159,10 @@ fn build_result<'p>(
     };
     let hit = || hits.iter().map(|&position| &logic.rules[usize::from(position)]);
     let text = |id| logic.program.text(id, event, at_us, observations);
-    let (mut rules, mut deciding): (Vec<Cow<'_, str>>, Option<&Rule>) = (take(&mut buffers.rules), None);
-    let (mut has_customer, mut has_advice) = (false, false);
+    let mut rules: Vec<Cow<'_, str>> = take(&mut buffers.rules);
+    let mut deciding: Option<&Rule> = None;
+    let mut has_customer = false;
+    let mut has_advice = false;
     rules.extend(hit().map(|rule| {
         deciding = Rule::deciding(deciding, rule);
         has_customer |= rule.customer.is_some();
@@ -166,14 +170,17 @@ fn build_result<'p>(
         Cow::from(&rule.name)
     }));
     reasons.fill(hit().filter_map(|rule| rule.reason), logic.program.text_writer(event, at_us, observations));
-    match has_advice {
-        true => advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text),
-        false => advice.clear(),
+    if has_advice {
+        advice.fill(hit().filter_map(|rule| rule.advise.as_ref()), |text, out| *out += text)
+    } else {
+        advice.clear()
     }
-    let (mut score, mut level) = (None, None);
+    let mut score = None;
+    let mut level = None;
     let mut action = deciding.and_then(|rule| rule.action.as_ref()).unwrap_or(&logic.otherwise);
     if let Some(scoring) = &logic.scoring {
-        let (mut partial_score, mut missing) = (scoring.score(hit()), None);
+        let mut partial_score = scoring.score(hit());
+        let mut missing = None;
         if let Some(formula) = &scoring.formula {
             match formula.score(logic, observed, scoring.points(hit())) {
                 Ok(score) => partial_score = score,
@@ -184,9 +191,12 @@ fn build_result<'p>(
         }
         let reached = scoring.level(i64::from(partial_score));
         if missing.is_none() && i64::from(coverage) >= scoring.coverage_min {
-            (score, level, action) = (Some(partial_score), Some(Cow::from(&reached.level)), &reached.action);
+            score = Some(partial_score);
+            level = Some(Cow::from(&reached.level));
+            action = &reached.action;
         } else {
-            (score, level) = (Some(NO_SCORE), Some(NO_LEVEL.into()));
+            score = Some(NO_SCORE);
+            level = Some(NO_LEVEL.into());
             reasons.push(&describe_missing(logic, observed, hits, missing));
             // A caller must not escape the matched rules by omitting values that other rules need.
             if logic.outcome(&reached.action) as u8 > logic.outcome(action) as u8 {

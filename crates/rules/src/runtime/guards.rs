@@ -54,7 +54,8 @@ impl GuardRequest {
         [before, after]: [&Policies; 2],
         now_us: i64,
     ) -> (ByRule<Guard>, Vec<String>) {
-        let (mut guards, mut warnings): (ByRule<Guard>, _) = (ByRule::new(), Vec::new());
+        let mut guards: ByRule<Guard> = ByRule::new();
+        let mut warnings = Vec::new();
         for (policy, rules) in &self.per_million {
             let guardable =
                 after.get(pack, policy).map(|policy| guardable_rules(policy, before)).unwrap_or_default();
@@ -171,7 +172,9 @@ pub(crate) fn attach(pack: &PackDef, policies: &mut [Policy]) {
     let guards = of(pack);
     for policy in policies {
         let Some(guards) = guards.get(&policy.id.name) else { continue };
-        policy.logic.rules.iter_mut().for_each(|rule| rule.guard = guards.get(&rule.name).copied());
+        for rule in policy.logic.rules.iter_mut() {
+            rule.guard = guards.get(&rule.name).copied();
+        }
     }
 }
 
@@ -202,12 +205,16 @@ impl GuardMonitor {
         if Arc::ptr_eq(&self.policy, &policy) {
             return;
         }
-        let (before, carried_decisions) = (&self.policy, self.decisions_counted());
+        let before = &self.policy;
+        let carried_decisions = self.decisions_counted();
         let is_same = before.id.ruleset == policy.id.ruleset
             && before.logic.rules.iter().zip(&policy.logic.rules).all(|(old, new)| old.guard == new.guard);
         for (old, new) in before.stats.declines.iter().zip(&policy.stats.declines).filter(|_| is_same) {
-            let (old, mut new) = (old.counts(), new.counts());
-            old.iter().for_each(|(customer, count)| *new.entry(*customer).or_default() += count);
+            let old = old.counts();
+            let mut new = new.counts();
+            for (customer, count) in old.iter() {
+                *new.entry(*customer).or_default() += count;
+            }
         }
         *self = GuardMonitor {
             carried_decisions: if is_same { carried_decisions } else { 0 },
@@ -233,7 +240,8 @@ impl GuardMonitor {
                 .then_some((declined, rule, guard))
         });
         let breach = breaches.max_by_key(|(declined, ..)| *declined).map(|(declined, rule, guard)| {
-            let (name, percent) = (&rule.name, f64::from(guard.per_million) / 10_000.0);
+            let name = &rule.name;
+            let percent = f64::from(guard.per_million) / 10_000.0;
             let reason = format!(
                 "{}.{name} declined {declined} of {decisions} events; its backtest predicted {percent}%",
                 policy.id.name
@@ -242,7 +250,9 @@ impl GuardMonitor {
         });
         if breach.is_none() && decisions >= DECISIONS_MAX {
             self.decisions += decisions - std::mem::take(&mut self.carried_decisions);
-            self.policy.stats.declines.iter().for_each(|declines| declines.counts().clear());
+            for declines in self.policy.stats.declines.iter() {
+                declines.counts().clear();
+            }
         }
         breach
     }

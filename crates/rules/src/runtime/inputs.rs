@@ -75,7 +75,8 @@ impl<'a> StoreInputs<'a> {
     pub fn hide_later_labels(&mut self, logs: &dyn LabelLogs) {
         for history in &self.sources.labeled {
             let Value::Timestamp(at_us) = self.event[history.time] else { continue };
-            let (at_us, horizon) = (at_us.saturating_add(history.delay_us), logs.horizon(history));
+            let at_us = at_us.saturating_add(history.delay_us);
+            let horizon = logs.horizon(history);
             if at_us < horizon.known_us {
                 let rows = self.stored_rows(history.source.0, history.source.1);
                 let store_of = |store, row: RowRef<'_>| self.source_store(store, history.path.table, row);
@@ -315,7 +316,8 @@ impl RuleInputs for StoreInputs<'_> {
 
     fn balance(&self, entity: usize, ledger: usize) -> Option<i64> {
         let path = &self.sources.entities[entity];
-        let (key, is_local) = (&self.event[path.value], path.is_home || self.all.is_empty());
+        let key = &self.event[path.value];
+        let is_local = path.is_home || self.all.is_empty();
         // Skip formatting the key if the ledger table is empty.
         if is_local && self.home.count(path.ledgers[ledger].table) == 0 {
             return self.is_known(entity).then_some(0);

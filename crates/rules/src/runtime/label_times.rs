@@ -106,7 +106,8 @@ pub(crate) struct StoredLogs<'a> {
 
 impl LabelLogs for StoredLogs<'_> {
     fn horizon(&self, history: &LabeledHistory) -> Horizon {
-        let (table, [time, delay]) = (self.tables.table_id(TollgateCounters::ID), &history.counters);
+        let table = self.tables.table_id(TollgateCounters::ID);
+        let [time, delay] = &history.counters;
         let read = |name: &str| {
             let row = with_key(|key| {
                 key::push_text(Some(name.as_bytes()), key);
@@ -183,7 +184,8 @@ fn earlier_row<'l>(
         return None;
     }
     let id = decision_id(&table.name, &text_of(&column_value(table, row, history.id?))?);
-    let (log, mut earlier) = (log_of(&id), None::<RowBuf>);
+    let log = log_of(&id);
+    let mut earlier = None::<RowBuf>;
     for &column in &history.columns {
         let log = log.iter().filter(|record| record.is_for(&table.columns[column].name));
         if log.clone().any(|record| record.visible_us() > Some(at_us)) {

@@ -154,7 +154,9 @@ pub(crate) fn footprint(policies: &Policies, ring: &Ring, call: Label) -> Option
     let mut footprint =
         decision_ids::footprint(policy, ring, ids).or(all_have_keys.then(Footprint::default))?;
     for label in &call.labels {
-        label.parse_key(policy).ok()?.iter().for_each(|key| footprint.add(ring, key));
+        for key in label.parse_key(policy).ok()?.iter() {
+            footprint.add(ring, key);
+        }
     }
     Some(footprint)
 }
@@ -170,7 +172,8 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
     }
     let mut report = LabelReport { unknown: Vec::new(), ambiguous: Vec::new() };
     for label in call.labels {
-        let (outcome, id) = (apply_label(policy, partitions, column, &label), label.id);
+        let outcome = apply_label(policy, partitions, column, &label);
+        let id = label.id;
         match outcome {
             Ok(LabelOutcome::Written) => {}
             Ok(LabelOutcome::Unknown) => report.unknown.push(id),
@@ -185,7 +188,8 @@ pub(crate) fn label(policies: &Policies, tx: &mut MultiTx<'_>, call: Label) -> R
 /// Builds the procedure `<procedure>.label(id, label)`, which returns 1, or 0 if the event is unknown.
 /// Returns `None` if the policy has no ID or label column.
 pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
-    let (label, id) = (policy.event.label?, policy.event.id?);
+    let label = policy.event.label?;
+    let id = policy.event.id?;
     let name = format!("{}.label", policy.trigger.procedure);
     let parameter = |name: &str, column_type, nullable| Parameter {
         name: name.to_string(),
@@ -197,7 +201,9 @@ pub(crate) fn label_procedure(policy: &Arc<Policy>) -> Option<Procedure> {
         parameter(&policy.event.names[id], policy.event.parameters[id].column_type, false),
         parameter("label", VARCHAR_DEFAULT, true),
     ];
-    let (routed, policy, procedure) = (policy.clone(), policy.clone(), name.clone());
+    let routed = policy.clone();
+    let policy = policy.clone();
+    let procedure = name.clone();
     let code = move |tx: &mut MultiTx<'_>, bytes: &[u8], results: &mut tollgate_procedures::Results<'_>| {
         let mut reader = ParamReader::new(bytes).map_err(ParameterError::from)?;
         if reader.total() != 2 {
@@ -249,8 +255,8 @@ pub fn label_of(
     column: usize,
 ) -> Result<Option<String>, Abort> {
     let Some(known) = system_tables::decision_in(event_table, sources, store, id)? else { return Ok(None) };
-    let (table, row) =
-        (store.catalog().table(event_table.table), event_row(event_table, store, &known.decision)?);
+    let table = store.catalog().table(event_table.table);
+    let row = event_row(event_table, store, &known.decision)?;
     Ok(row.and_then(|row| label_in_row(table, row.as_ref(), column)))
 }
 
@@ -281,7 +287,8 @@ fn apply_label(
     label: &EventLabel,
 ) -> Result<LabelOutcome, Abort> {
     let id = policy.event.decision_id_of_text(&label.id);
-    let (key, mut found) = (label.parse_key(policy)?, Vec::new());
+    let key = label.parse_key(policy)?;
+    let mut found = Vec::new();
     for home in partitions.require(label.locate(policy, partitions)?).iter().map(usize::from) {
         let known = system_tables::decision_in(&policy.event, &policy.sources, partitions.store(home), &id)?;
         let known =
@@ -323,7 +330,8 @@ fn label_event(
     label: Option<&str>,
     known_us: Option<i64>,
 ) -> Result<bool, Abort> {
-    let (column_name, at) = (&*policy.event.column_names[column], partitions.now_us);
+    let column_name = &*policy.event.column_names[column];
+    let at = partitions.now_us;
     let label = label.map(|label| {
         if policy.event.label == Some(column) { policy.event.canonical_label(label) } else { label }
     });
@@ -343,7 +351,8 @@ fn label_event(
         return Ok(has_changed.is_some());
     }
     if !is_logged {
-        let (id, expires) = (&known.id, retention::expiry_us(policy, &known.decision));
+        let id = &known.id;
+        let expires = retention::expiry_us(policy, &known.decision);
         partitions.at(home).tollgate_labels().upsert(TollgateLabels {
             id,
             at,
@@ -380,8 +389,9 @@ pub fn log_label(
     column: usize,
     record: LabelRecord<'_>,
 ) -> Result<Option<bool>, Abort> {
-    let (store, now_us, name) =
-        (partitions.store(home), partitions.now_us, &*policy.event.column_names[column]);
+    let store = partitions.store(home);
+    let now_us = partitions.now_us;
+    let name = &*policy.event.column_names[column];
     let Some(row) = event_row(&policy.event, store, decision)? else { return Ok(None) };
     let table = store.catalog().table(policy.event.table);
     let labeled = with_label(table, row.as_ref(), column, record.label.as_deref(), now_us)?;
@@ -396,7 +406,8 @@ pub fn log_label(
     }
     // `decision` has been converted to the current columns, so it must not be written back.
     let Some(stored) = policy.sources.system_tables.decision(store, id)? else { return Ok(None) };
-    let (mut stored, mut horizon): (StoredDecision<'_>, _) = (stored, Horizon::NONE);
+    let mut stored: StoredDecision<'_> = stored;
+    let mut horizon = Horizon::NONE;
     let log = &mut stored.extras.labels;
     if let Some(known_us) = record.known_us {
         check_time(known_us, decision.at_us, now_us)?;
@@ -430,7 +441,8 @@ pub(crate) fn with_label(
     label: Option<&str>,
     now_us: i64,
 ) -> Result<RowBuf, Abort> {
-    let (mut values, mut new) = (record::decode_row(table, row), RowBuf::default());
+    let mut values = record::decode_row(table, row);
+    let mut new = RowBuf::default();
     values[column] = label.map_or_else(|| table.columns[column].default.clone(), Value::from);
     record::encode_row(table, &values, now_us, &mut new.fixed, &mut new.tail)
         .map_err(|error| Abort::Row(error.to_string()))?;
@@ -445,15 +457,18 @@ fn relabel(
     column: usize,
     label: Option<&str>,
 ) -> Result<Option<bool>, Abort> {
-    let (event, store) = (&policy.event, partitions.store_mut(home));
+    let event = &policy.event;
+    let store = partitions.store_mut(home);
     let indexer = policy.sources.system_tables.table_id(TollgateIndexer::ID);
     if event.label != Some(column) || indexer == TableId::MAX || store.count(indexer) == 0 {
         return write_label(event, store, decision, column, label);
     }
-    let (table, row) = (store.catalog().table(event.table), event_row(event, store, decision)?);
+    let table = store.catalog().table(event.table);
+    let row = event_row(event, store, decision)?;
     let old = row.and_then(|row| label_in_row(table, row.as_ref(), column));
     let has_changed = write_label(event, store, decision, column, label)?;
-    let (mut tx, at) = (partitions.at(home), decision.decided_us);
+    let mut tx = partitions.at(home);
+    let at = decision.decided_us;
     if has_changed == Some(true) && tx.read().tollgate_relabeled().get(id, at).is_none() {
         let was_fraud = old.map(|old| event.is_fraud(Some(&old)).into());
         tx.tollgate_relabeled().insert(TollgateRelabeled { id, at, was_fraud })?;
@@ -506,7 +521,8 @@ pub fn find_row(
     at_us: Option<i64>,
     mut is_wanted: impl FnMut(RowRef<'_>) -> bool,
 ) -> Result<Option<RowBuf>, Abort> {
-    let (table, mut found) = (store.catalog().table(event_table.table), None);
+    let table = store.catalog().table(event_table.table);
+    let mut found = None;
     let value = |position: usize| event.get(position).unwrap_or(&Value::Null);
     let (key, index, until_us) = match RowPath::of(event_table, table) {
         Some(RowPath::PrimaryKey(values)) => {

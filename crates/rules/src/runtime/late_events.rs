@@ -52,7 +52,8 @@ pub(crate) fn later_decisions(
     let rows = store.history_bytes(policy.event.table, &key).take(DECISIONS_MAX);
     let time = |row| value(row, policy.event.time);
     let is_newer = |row| matches!(time(row), Value::Timestamp(at_us) if at_us > late.at_us);
-    let (newer, mut found) = (Vec::from_iter(rows.take_while(|row| is_newer(*row))), Vec::new());
+    let newer: Vec<_> = rows.take_while(|row| is_newer(*row)).collect();
+    let mut found = Vec::new();
     for (index, &row) in newer.iter().enumerate() {
         let id = value(row, policy.event.id.expect("late-event alerts require an ID column"));
         let Some(decided) = system_tables::decision_in(
@@ -92,7 +93,8 @@ pub(crate) fn alert_on_changes(
         let (mut evaluation, observations) =
             reevaluate(&policy.logic, &policy.sources, partitions, home, &later)?;
         let IdentifiedDecision { id, mut decision } = later.decided;
-        let (original, revised) = (&decision.evaluation.action, &evaluation.action);
+        let original = &decision.evaluation.action;
+        let revised = &evaluation.action;
         if original != revised {
             let late = &late.decision.event[policy.event.id.expect("late-event alerts require an ID column")];
             let message = format!("{original} would have been {revised} if {late} had arrived on time");
@@ -114,7 +116,8 @@ fn reevaluate<'p>(
     home: usize,
     later: &LaterDecision,
 ) -> Result<(Evaluation<'p>, Observations), Abort> {
-    let (stores, decision) = (partitions.held_stores(), &later.decided.decision);
+    let stores = partitions.held_stores();
+    let decision = &later.decided.decision;
     let inputs = StoreInputs::new(sources, partitions.stores_for(home, &stores), &decision.event);
     let inputs = WithoutRows { inputs, rows: &later.unseen };
     let mut buffers = Buffers::default();

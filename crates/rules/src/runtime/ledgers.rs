@@ -197,7 +197,8 @@ pub(crate) fn revoke_all(
     reason: Option<&str>,
     author: Option<&str>,
 ) -> Result<(), Abort> {
-    let (table, now_us) = (tx.tables()[usize::from(TollgateLedgers::ID)], tx.now_us());
+    let table = tx.tables()[usize::from(TollgateLedgers::ID)];
+    let now_us = tx.now_us();
     let active = entries(tx.store(), table, ledger, holder, now_us).filter(|entry| is_active(entry, now_us));
     let ids: Vec<_> = active.map(|entry| id_of(entry.id())).collect();
     ids.iter().try_for_each(|id| set_state(tx, id, EntryState::Revoked, reason, author))
@@ -251,7 +252,8 @@ impl Ledger {
 
     /// Adds an entry with as many of its points as the caps allow. Returns whether an entry was added.
     pub(crate) fn give(&self, tx: &mut Tx<'_>, mut new: NewEntry<'_>) -> Result<bool, Abort> {
-        let (store, now_us) = (tx.store(), tx.now_us());
+        let store = tx.store();
+        let now_us = tx.now_us();
         let expiring_after = |time_us| entries(store, self.table, &self.full_name, new.holder, time_us);
         let is_farmed = new.counterpart.is_some_and(|other| {
             let letters = |text| str::trim(text).chars().flat_map(char::to_lowercase);
@@ -293,7 +295,8 @@ impl Ledger {
     }
 
     fn statement(&self, tx: &Tx<'_>, holder: &str) -> HolderStatement {
-        let (store, now_us) = (tx.store(), tx.now_us());
+        let store = tx.store();
+        let now_us = tx.now_us();
         let all: Vec<_> = entries(store, self.table, &self.full_name, holder, 0).collect();
         let entries = all.iter().rev().take(SHOWN_MAX).map(|entry| self.describe(entry, now_us)).collect();
         HolderStatement { holder: holder.to_string(), balance: self.balance(store, holder, now_us), entries }
@@ -415,7 +418,8 @@ impl Holding {
     ) -> Result<HolderStatement, Abort> {
         let (entity, ledger) = find(policies, &self.pack, &self.ledger)?;
         let key = entity.key(&self.holder)?;
-        let (holder, tx) = (key.to_string(), &mut tx.partition_of(key));
+        let holder = key.to_string();
+        let tx = &mut tx.partition_of(key);
         work(tx, ledger, &holder)?;
         Ok(ledger.statement(tx, &holder))
     }
@@ -434,7 +438,8 @@ pub(crate) fn appeals(
     tx: &mut MultiTx<'_>,
     call: LedgerAppeals,
 ) -> Result<PendingAppeals, Abort> {
-    let ((_, ledger), now_us) = (find(policies, &call.pack, &call.ledger)?, tx.now_us());
+    let (_, ledger) = find(policies, &call.pack, &call.ledger)?;
+    let now_us = tx.now_us();
     let waiting = tx.stores().iter().flat_map(|store| {
         entries_in_state(store, ledger.table, &ledger.full_name, EntryState::Appealed).take(SHOWN_MAX)
     });

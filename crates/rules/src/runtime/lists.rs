@@ -46,7 +46,9 @@ pub(crate) fn add_for_decision(
     row: TollgateLists<'_>,
 ) -> Result<bool, Abort> {
     let mut encoded = Vec::new();
-    [row.list, row.entry].iter().for_each(|text| key::push_text(Some(text.as_bytes()), &mut encoded));
+    for text in [row.list, row.entry].iter() {
+        key::push_text(Some(text.as_bytes()), &mut encoded);
+    }
     let existing = partitions.list_entry(&encoded).map(|existing| TollgateListsRef::from(existing).until());
     if existing.is_some_and(|until| until.is_none() || until >= row.until) {
         return Ok(false);
@@ -60,14 +62,18 @@ pub(crate) fn add_for_decision(
 
 /// Archives an entry before it is replaced or removed, so that backtests can reconstruct the list.
 fn archive_entry(tx: &mut Tx<'_>, list: &str, entry: &str, is_removed: bool) -> Result<(), Abort> {
-    let (read, ended_at) = (tx.read(), tx.now_us());
+    let read = tx.read();
+    let ended_at = tx.now_us();
     let Some(row) =
         read.tollgate_lists().get(list, entry).filter(|row| entry != LIST_MARKER && row.at() != ended_at)
     else {
         return Ok(());
     };
-    let (at, until, author) = (row.at(), row.until(), row.author().map(str::to_string));
-    let (author, was_removed) = (author.as_deref(), is_removed.into());
+    let at = row.at();
+    let until = row.until();
+    let author = row.author().map(str::to_string);
+    let author = author.as_deref();
+    let was_removed = is_removed.into();
     tx.tollgate_former_entries().upsert(TollgateFormerEntries {
         list,
         entry,
@@ -190,7 +196,8 @@ pub fn create_missing(store: &mut Store, lists: &[ListUse], now_us: i64) -> Resu
     }
     for list in missing {
         let row = |entry: &str| {
-            let (list, entry) = (Value::from(list.name.as_str()), Value::from(entry));
+            let list = Value::from(list.name.as_str());
+            let entry = Value::from(entry);
             [list, entry, Value::Null, Value::Null, Value::Null, Value::Timestamp(now_us)]
         };
         for entry in std::iter::once(LIST_MARKER).chain(list.initial_entries.iter().map(String::as_str)) {
@@ -244,7 +251,8 @@ fn read(tx: &mut Tx<'_>, ListRead { list, after, limit }: ListRead) -> Result<Op
         }
         bytes
     };
-    let (from, to) = (encode_key(Some(&after)), encode_key(None));
+    let from = encode_key(Some(&after));
+    let to = encode_key(None);
     let table = tx.tables()[usize::from(TollgateLists::ID)];
     let rows = tx.store().index_range(table, BY_LIST_AND_ENTRY, Bound::Excluded(&from), Bound::Included(&to));
     let rows = rows.map(TollgateListsRef::from).take(usize::try_from(limit).unwrap_or(0).min(ENTRIES_MAX));

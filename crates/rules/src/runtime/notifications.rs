@@ -82,9 +82,12 @@ fn append(
     decision: Option<&StoredDecision<'_>>,
     details: [Value; 4],
 ) -> Result<(), Abort> {
-    let (catalog, event, now_us) = (tx.store().catalog(), &policy.event, tx.now_us());
+    let catalog = tx.store().catalog();
+    let event = &policy.event;
+    let now_us = tx.now_us();
     let Some(table) = catalog.find(stream) else { return Ok(()) };
-    let (id, offset) = (id.map(hex), tx.store().stream_bounds(table).1);
+    let id = id.map(hex);
+    let offset = tx.store().stream_bounds(table).1;
     let message = decision_id(stream, &format!("{partition} {offset} {now_us} {id:?}"));
     let value = |at: Option<usize>| cell(at.and_then(|at| text_of(decision?.event.get(at)?)).as_deref());
     // EVENT_ID is never masked, because applications need it.

@@ -23,12 +23,15 @@ pub struct KeyRead {
 impl Policy {
     /// Returns the keys and partitions of a decision, or `None` if it needs all partitions.
     pub fn footprint(&self, ring: &Ring, parameters: &[u8]) -> Option<Footprint> {
-        let (routing, mut footprint) = (&self.trigger.routing, Footprint::default());
+        let routing = &self.trigger.routing;
+        let mut footprint = Footprint::default();
         if routing.needs_all {
             return None;
         }
         self.with_event(ring, parameters, 0, |event, home| {
-            routing.keys.iter().for_each(|key| footprint.add(ring, &event.values[*key]));
+            for key in routing.keys.iter() {
+                footprint.add(ring, &event.values[*key]);
+            }
             let former = routing.holders.iter().filter_map(|key| former_partition(ring, &event.values[*key]));
             footprint.partitions = footprint.partitions.union(former.collect());
             match (event.id, routing.decision_ids) {
@@ -46,7 +49,8 @@ impl Policy {
 
     /// Returns the lookups of a decision at `now_us` that may have to read from disk.
     pub fn reads(&self, ring: &Ring, parameters: &[u8], now_us: i64) -> Vec<KeyRead> {
-        let (routing, mut reads) = (&self.trigger.routing, Vec::new());
+        let routing = &self.trigger.routing;
+        let mut reads = Vec::new();
         self.with_event(ring, parameters, now_us, |event, home| {
             reads.extend(routing.histories.iter().filter_map(|history| {
                 let key = event.values[history.key].clone();

@@ -43,7 +43,8 @@ pub(super) fn enforce<'p>(
     if let Some(fallback) = &logic.past_scan_limit
         && (fallback.outcome as u8, hits.len() == 0) > (evaluation.outcome as u8, false)
     {
-        (evaluation.action, evaluation.outcome) = ((&fallback.action).into(), fallback.outcome);
+        evaluation.action = (&fallback.action).into();
+        evaluation.outcome = fallback.outcome;
         evaluation.customer = None;
     }
 }

@@ -58,8 +58,8 @@ pub fn entity_keys(
         }
     }
     if policy.logic.reads_ledgers_of(0) {
-        let (table, ledgers) =
-            (policy.sources.system_tables.table_id(TollgateLedgers::ID), &policy.sources.entities[0].ledgers);
+        let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
+        let ledgers = &policy.sources.entities[0].ledgers;
         for row in snapshots.iter().flat_map(|snapshot| snapshot.scan(table)) {
             pause();
             let entry = TollgateLedgersRef::from(row.row());
@@ -75,9 +75,10 @@ pub fn entity_keys(
 /// `Schedule::turn_us` stay in one batch.
 pub fn steps(policy: &Policy, keys: Vec<String>, size: usize) -> Result<Vec<Vec<String>>, Abort> {
     let schedule = require_schedule(policy)?;
-    let mut turns = Vec::from_iter(keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)));
+    let mut turns: Vec<_> = keys.into_iter().map(|key| (schedule.turn_us(0, &key), key)).collect();
     turns.sort_unstable_by_key(|(turn_us, _)| *turn_us);
-    let (mut steps, mut last_us) = (Vec::<Vec<String>>::new(), None);
+    let mut steps = Vec::<Vec<String>>::new();
+    let mut last_us = None;
     for (turn_us, key) in turns {
         let is_same_turn = last_us.replace(turn_us) == Some(turn_us);
         match steps.last_mut().filter(|step| step.len() < size || is_same_turn) {
@@ -103,8 +104,9 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
     let policy = policies.find(&call.policy)?;
     let schedule = require_schedule(policy)?;
     if call.is_due {
-        let (name, tx) = (&progress_name(&policy.id), &mut tx.partition(0));
-        let turns_us = Vec::from_iter(call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)));
+        let name = &progress_name(&policy.id);
+        let tx = &mut tx.partition(0);
+        let turns_us: Vec<_> = call.keys.iter().map(|key| schedule.turn_us(call.period_us, key)).collect();
         if !turns_us.is_sorted() {
             return Err(Abort::user(format!(
                 "the `every` setting of {} changed during the run",
@@ -119,14 +121,15 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
             tx.tollgate_runs().upsert(TollgateRuns { policy: name, period_start: last_us })?;
         }
     }
-    let (now_us, mut changed) = (tx.now_us(), 0);
+    let now_us = tx.now_us();
+    let mut changed = 0;
     for key in &call.keys {
         let id =
             decision_id(&policy.id.full_name, &format!("{} {} {key}", schedule.description, call.period_us));
         // A history table may have a wider key type than the entity table.
         let Ok(key) = policy.sources.entities[0].key(key) else { continue };
-        let (partitions, values) =
-            (&mut Partitions::all(tx, &policy.sources), vec![key, Value::Timestamp(now_us)]);
+        let partitions = &mut Partitions::all(tx, &policy.sources);
+        let values = vec![key, Value::Timestamp(now_us)];
         changed += u64::from(decide::evaluate_in_background(
             policy,
             partitions,
@@ -140,7 +143,8 @@ pub(crate) fn step(policies: &Policies, tx: &mut MultiTx<'_>, mut call: Schedule
 }
 
 pub(crate) fn record(policies: &Policies, tx: &mut MultiTx<'_>, call: ScheduleRecord) -> Result<bool, Abort> {
-    let (policy, tx) = (policies.find(&call.policy)?, &mut tx.partition(0));
+    let policy = policies.find(&call.policy)?;
+    let tx = &mut tx.partition(0);
     let schedule = require_schedule(policy)?;
     let name = &format!("{} {}", policy.id.full_name, schedule.description);
     let last_us = tx.read().tollgate_runs().get(name).map(|run| run.period_start());

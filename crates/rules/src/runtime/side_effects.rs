@@ -83,8 +83,9 @@ pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]
             SideEffect::Give { entity, ledger, points, .. } => {
                 let holder = &policy.sources.entities[*entity];
                 let ledger = &holder.ledgers[*ledger];
-                let (holder, name, duration) =
-                    (&holder.name, &ledger.name, format_duration(ledger.duration_us));
+                let holder = &holder.name;
+                let name = &ledger.name;
+                let duration = format_duration(ledger.duration_us);
                 match ledger.kind {
                     LedgerKind::Tag => format!("tags this {holder} as {name} for {duration}"),
                     _ => {
@@ -96,7 +97,8 @@ pub fn describe(policy: &Policy, hits: &[u16], outcome: Outcome, event: &[Value]
                 }
             }
             SideEffect::List { list, value, duration_us } => {
-                let (column, list) = (&policy.event.names[*value], &policy.sources.lists[*list]);
+                let column = &policy.event.names[*value];
+                let list = &policy.sources.lists[*list];
                 list.matching.entry_of_event(&key)?;
                 format!("adds this {column} to list {} for {}", list.name, format_duration(*duration_us))
             }
@@ -114,11 +116,12 @@ fn apply_one(
     rule: Option<&Rule>,
     effect: &SideEffect,
 ) -> Result<bool, Abort> {
-    let (event, now_us) = (&decided.decision.event, partitions.now_us);
+    let event = &decided.decision.event;
+    let now_us = partitions.now_us;
     let key = &event[effect.key(&policy.sources.entities)];
     let Some(holder) = text_of(key) else { return Ok(false) };
-    let (name, reason) =
-        (rule.map_or("", |rule| &rule.name), rule.and_then(|rule| rule_reason(&policy.logic, rule, decided)));
+    let name = rule.map_or("", |rule| &rule.name);
+    let reason = rule.and_then(|rule| rule_reason(&policy.logic, rule, decided));
     match *effect {
         SideEffect::Give { entity, ledger, points, counterpart, .. } => {
             let ledger = &policy.sources.entities[entity].ledgers[ledger];
@@ -147,7 +150,8 @@ fn apply_one(
         SideEffect::List { list, duration_us, .. } => {
             let list = &policy.sources.lists[list];
             let Some(entry) = &list.matching.entry_of_event(&holder) else { return Ok(false) };
-            let (until, reason) = (Some(now_us + duration_us), Some(clip(reason.as_deref().unwrap_or(name))));
+            let until = Some(now_us + duration_us);
+            let reason = Some(clip(reason.as_deref().unwrap_or(name)));
             let row = TollgateLists { list: &list.name, entry, until, reason, author: None, at: now_us };
             lists::add_for_decision(partitions, &decided.id, row)
         }
@@ -172,11 +176,13 @@ fn entry_id(
     // Event IDs are unique only within a partition, so the hash also includes the customer key. For ledgers
     // of other entities, such as merchants, it includes the partition number instead. Otherwise, anyone who
     // can read those ledgers could recover the customer key from an entry ID by brute force.
-    let (entity, customer) = (&policy.sources.entities[entity], &decision.event[policy.event.home]);
+    let entity = &policy.sources.entities[entity];
+    let customer = &decision.event[policy.event.home];
     let home = partitions.index_of(customer);
-    let cause = match entity.is_home {
-        true => format!("{} {rule} {customer}", hex(id)),
-        false => format!("{} {rule} in {home}", hex(id)),
+    let cause = if entity.is_home {
+        format!("{} {rule} {customer}", hex(id))
+    } else {
+        format!("{} {rule} in {home}", hex(id))
     };
     let entry = decision_id(&ledger.full_name, &cause);
     let given_us =
@@ -198,8 +204,8 @@ fn rule_reason<'p>(
     rule: &Rule,
     IdentifiedDecision { decision, .. }: &IdentifiedDecision<'_>,
 ) -> Option<Cow<'p, str>> {
-    let (reason, observations) =
-        (rule.reason?, Observations::decode(&logic.program, &decision.observations).ok()?);
+    let reason = rule.reason?;
+    let observations = Observations::decode(&logic.program, &decision.observations).ok()?;
     Some(logic.program.text(reason, &decision.event, decision.at_us, &observations))
 }
 

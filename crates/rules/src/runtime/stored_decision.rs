@@ -91,7 +91,8 @@ impl<'a> LabelRecord<'a> {
 
     /// Creates the record of a label that applies from its arrival.
     pub fn new(column: &'a str, label: Option<&'a str>, recorded_us: i64) -> LabelRecord<'a> {
-        let (column, label) = (column.into(), label.map(Cow::from));
+        let column = column.into();
+        let label = label.map(Cow::from);
         LabelRecord { column, label, recorded_us, known_us: None, is_imported: false }
     }
 
@@ -107,7 +108,8 @@ impl<'a> LabelRecord<'a> {
 
     fn into_owned(self) -> LabelRecord<'static> {
         let LabelRecord { column, label, recorded_us, known_us, is_imported } = self;
-        let (column, label) = (column.into_owned().into(), label.map(|label| label.into_owned().into()));
+        let column = column.into_owned().into();
+        let label = label.map(|label| label.into_owned().into());
         LabelRecord { column, label, recorded_us, known_us, is_imported }
     }
 }
@@ -183,7 +185,8 @@ impl StoredDecision<'_> {
         };
         let has_same_columns = *self.columns == table.columns && self.event.len() == table.names.len();
         if !(has_same_columns && self.event.iter().zip(&table.parameters).all(matches_type)) {
-            (self.event, self.columns) = (self.event_for(table), table.columns.clone().into());
+            self.event = self.event_for(table);
+            self.columns = table.columns.clone().into();
         }
     }
 
@@ -207,11 +210,10 @@ impl StoredDecision<'_> {
         for value in &self.event {
             writer.put_value(value);
         }
-        match has_extras {
-            true => writer
-                .put_bytes(&self.extras.to_bytes())
-                .put_bytes(&[&self.columns[..], &EXTRAS_HASH].concat()),
-            false => writer.put_bytes(&self.columns),
+        if has_extras {
+            writer.put_bytes(&self.extras.to_bytes()).put_bytes(&[&self.columns[..], &EXTRAS_HASH].concat())
+        } else {
+            writer.put_bytes(&self.columns)
         };
         writer.put_bytes(&self.observations);
         writer.put_i8(evaluation.outcome as i8).put_str(&evaluation.action);
@@ -346,7 +348,8 @@ impl<'a> DecisionHeader<'a> {
     #[inline(always)]
     fn into_decision(self) -> Option<StoredDecision<'a>> {
         let DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, mut rest } = self;
-        let (mut event, mut last) = ((0..count).map(|_| Value::Null).collect::<Vec<_>>(), None);
+        let mut event = (0..count).map(|_| Value::Null).collect::<Vec<_>>();
+        let mut last = None;
         for value in &mut event {
             last = rest.0.take_bytes();
             match last {
@@ -354,13 +357,18 @@ impl<'a> DecisionHeader<'a> {
                 None => rest.value_into(value)?,
             }
         }
-        let (columns, observations) = (rest.0.take_bytes()?, rest.0.take_bytes()?);
-        let (outcome, action) = (rest.outcome()?, rest.text()?);
+        let columns = rest.0.take_bytes()?;
+        let observations = rest.0.take_bytes()?;
+        let outcome = rest.outcome()?;
+        let action = rest.text()?;
         let score = if rest.0.take_null() { None } else { Some(i16::try_from(rest.integer()?).ok()?) };
-        let (level, severity, customer) = (rest.optional()?, rest.optional()?, rest.optional()?);
+        let level = rest.optional()?;
+        let severity = rest.optional()?;
+        let customer = rest.optional()?;
         let coverage = i8::try_from(rest.integer()?).ok()?;
         let rules = rest.list(Values::text)?;
-        let (reasons, advice) = (rest.texts()?, rest.texts()?);
+        let reasons = rest.texts()?;
+        let advice = rest.texts()?;
         let (columns, extras) = match (columns.strip_suffix(&EXTRAS_HASH), last) {
             (Some(columns), Some(bytes)) => {
                 event.pop();
@@ -383,7 +391,8 @@ impl<'a> DecisionHeader<'a> {
             advice,
             customer,
         };
-        let (columns, observations) = (columns.into(), observations.into());
+        let columns = columns.into();
+        let observations = observations.into();
         Some(StoredDecision {
             policy,
             pack,
@@ -487,9 +496,12 @@ impl<'a> Values<'a> {
     #[inline(always)]
     fn header(mut self) -> Option<DecisionHeader<'a>> {
         self.integer().filter(|version| *version == i64::from(VERSION))?;
-        let (pack, policy) = (self.text()?, self.text()?);
+        let pack = self.text()?;
+        let policy = self.text()?;
         let ruleset = Ruleset(self.integer()?);
-        let (decided_us, at_us, count) = (self.integer()?, self.integer()?, self.count()?);
+        let decided_us = self.integer()?;
+        let at_us = self.integer()?;
+        let count = self.count()?;
         Some(DecisionHeader { pack, policy, ruleset, decided_us, at_us, count, rest: self })
     }
 
@@ -497,7 +509,8 @@ impl<'a> Values<'a> {
         let muted = self.list(Values::text)?;
         let row_values = self.list(|values| Some((values.integer()?, values.if_present(Values::value)?)))?;
         let shadow = self.if_present(|values| {
-            let (ruleset, outcome) = (Ruleset(values.integer()?), values.outcome()?);
+            let ruleset = Ruleset(values.integer()?);
+            let outcome = values.outcome()?;
             Some(ShadowEvaluation {
                 ruleset,
                 outcome,
@@ -512,12 +525,15 @@ impl<'a> Values<'a> {
     }
 
     fn import(&mut self) -> Option<ImportOrigin> {
-        let (imported_us, position) = (self.integer()?, self.integer()?.try_into().ok()?);
+        let imported_us = self.integer()?;
+        let position = self.integer()?.try_into().ok()?;
         Some(ImportOrigin { imported_us, position, is_adopted: self.integer()? != 0 })
     }
 
     fn label(&mut self) -> Option<LabelRecord<'a>> {
-        let (column, label, recorded_us) = (self.text()?, self.optional()?, self.integer()?);
+        let column = self.text()?;
+        let label = self.optional()?;
+        let recorded_us = self.integer()?;
         let known_us = self.value()?.as_integer();
         Some(LabelRecord { column, label, recorded_us, known_us, is_imported: self.integer()? != 0 })
     }
@@ -686,7 +702,8 @@ mod tests {
             "é".into(),
             Varbinary(vec![7]),
         ];
-        let (decision, mut bytes) = (StoredDecision { event, ..decision() }, Vec::new());
+        let decision = StoredDecision { event, ..decision() };
+        let mut bytes = Vec::new();
         decision.write(&mut bytes);
         let header = DecisionHeader::read(&bytes).unwrap();
         let found: Option<Vec<_>> = (0..9).map(|index| header.values_from(index)?.value()).collect();

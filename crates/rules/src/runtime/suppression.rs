@@ -85,9 +85,10 @@ pub(crate) fn list(
     tx: &mut MultiTx<'_>,
     call: SuppressionsList,
 ) -> Result<SuppressionList, Abort> {
-    let (policy, now_us) = (policies.find(&call.policy)?, tx.now_us());
-    let (table, ledger) =
-        (policy.sources.system_tables.table_id(TollgateLedgers::ID), &policy.sources.suppressions);
+    let policy = policies.find(&call.policy)?;
+    let now_us = tx.now_us();
+    let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
+    let ledger = &policy.sources.suppressions;
     let key =
         call.holder.as_ref().zip(policy.sources.entities.first()).map(|(holder, entity)| entity.key(holder));
     let holder = key.transpose()?.map(|key| key.to_string());
@@ -137,12 +138,17 @@ pub(crate) fn suppress(
         }
     }
     let key = entity.key(&call.holder)?;
-    let (holder, tx, ledger) = (&key.to_string(), &mut tx.partition_of(key), &policy.sources.suppressions);
-    let (lasts_us, reason, author) = (call.lasts_us, call.reason.as_deref(), call.author.as_deref());
+    let holder = &key.to_string();
+    let tx = &mut tx.partition_of(key);
+    let ledger = &policy.sources.suppressions;
+    let lasts_us = call.lasts_us;
+    let reason = call.reason.as_deref();
+    let author = call.author.as_deref();
     let stays_suppressed = |rule: Option<&str>| {
         lasts_us > 0 && (call.rules.is_empty() || call.rules.iter().any(|name| Some(name.as_str()) == rule))
     };
-    let (table, now_us) = (policy.sources.system_tables.table_id(TollgateLedgers::ID), tx.now_us());
+    let table = policy.sources.system_tables.table_id(TollgateLedgers::ID);
+    let now_us = tx.now_us();
     let ended = ledgers::entries(tx.store(), table, ledger, holder, now_us)
         .filter(|entry| ledgers::is_active(entry, now_us) && !stays_suppressed(entry.rule_name()))
         .map(|entry| entry.rule_name().map(String::from))
@@ -161,7 +167,8 @@ pub(crate) fn suppress(
         }
         .write(tx, ledger)?;
     }
-    let (at, until) = (iso(now_us), iso(now_us + lasts_us));
+    let at = iso(now_us);
+    let until = iso(now_us + lasts_us);
     Ok(SuppressionReceipt { holder: holder.clone(), rules: call.rules, at, until, ended })
 }
 

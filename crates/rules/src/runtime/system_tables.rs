@@ -40,7 +40,8 @@ impl SystemTables {
         decision: &StoredDecision<'_>,
         expires_us: i64,
     ) -> Result<(), Abort> {
-        let (table, now_us) = (self.table_id(TollgateDecisions::ID), decision.decided_us);
+        let table = self.table_id(TollgateDecisions::ID);
+        let now_us = decision.decided_us;
         Ok(dynamic::insert_columns(store, table, now_us, |position, writer| {
             debug_assert_eq!(writer.column.name, ["ID", "AT", "EXPIRES", "DECISION"][position.min(3)]);
             match position {
@@ -201,7 +202,9 @@ impl<'a, 's> Partitions<'a, 's> {
         let marks: Vec<_> = self.stores.iter().map(|store| store.mark()).collect();
         let outcome = work(self);
         if outcome.is_err() {
-            self.stores.iter_mut().zip(marks).for_each(|(store, mark)| store.rollback_to(mark));
+            for (store, mark) in self.stores.iter_mut().zip(marks) {
+                store.rollback_to(mark);
+            }
             self.publish_lists();
         }
         outcome

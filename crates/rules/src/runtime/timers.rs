@@ -86,8 +86,8 @@ pub(crate) fn fire(
     call: TimersFire,
 ) -> Result<TimerReport, Abort> {
     let known = policies.iter().next().map(|policy| policy.sources.system_tables.clone());
-    let (tables, now_us) =
-        (known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog())), tx.now_us());
+    let tables = known.unwrap_or_else(|| SystemTables::new(tx.stores()[0].catalog()));
+    let now_us = tx.now_us();
     let mut timers = Vec::new();
     for (partition, store) in tx.stores().iter().enumerate() {
         let oldest =
@@ -113,7 +113,8 @@ pub(crate) fn fire(
         else {
             continue;
         };
-        let (mut values, evaluation) = (decision.event_for(&rules.event), &decision.evaluation);
+        let mut values = decision.event_for(&rules.event);
+        let evaluation = &decision.evaluation;
         values.push(Value::from(&*evaluation.action));
         let at_us = decision.at_us.saturating_add(delay_us);
         // An event that has since been labeled as fraud earns no rewards, just like a rejected one.
@@ -123,7 +124,7 @@ pub(crate) fn fire(
         let result = match call.step {
             TimerStep::DiscardOldest => {
                 let names =
-                    Vec::from_iter(rules.logic.rules.iter().map(|rule| rule.name.as_str())).join(" or ");
+                    rules.logic.rules.iter().map(|rule| rule.name.as_str()).collect::<Vec<_>>().join(" or ");
                 Err(Abort::user(format!("rule {names} exceeded the call time limit")))
             }
             TimerStep::FireMany | TimerStep::FireOldest => Partitions::all(tx, &rules.sources)

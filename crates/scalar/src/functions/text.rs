@@ -94,6 +94,7 @@ fn format_currency(arguments: &[Datum]) -> Result<Datum> {
 fn str(arguments: &[Datum]) -> Result<Datum> {
     let (sign, whole, fraction) =
         digits(&arguments[0], arguments.get(2).map_or(0, Datum::integer), Rounding::Nearest)?;
-    let (formatted, width) = (format!("{sign}{whole}{fraction}"), arguments.get(1).map_or(Ok(10), count)?);
+    let formatted = format!("{sign}{whole}{fraction}");
+    let width = arguments.get(1).map_or(Ok(10), count)?;
     if length(&formatted) > width { repeat("*", width) } else { text(&formatted) }
 }

@@ -28,9 +28,12 @@ pub(super) const ENTRIES: &[Entry] =
             checked_timestamp(add_units(unit(&a[0])?, a[1].integer(), a[2].integer()))
         }),
         ("datediff", "unit, timestamp, timestamp -> bigint", |a| {
-            let (unit, from, to) = (unit(&a[0])?, valid_micros(&a[1])?, valid_micros(&a[2])?);
-            let (from, to, Interval { months, micros, .. }) =
-                (truncate(unit, from), truncate(unit, to), unit_interval(unit));
+            let unit = unit(&a[0])?;
+            let from = valid_micros(&a[1])?;
+            let to = valid_micros(&a[2])?;
+            let from = truncate(unit, from);
+            let to = truncate(unit, to);
+            let Interval { months, micros, .. } = unit_interval(unit);
             Ok(if months > 0 {
                 (date_of(to).to_months() - date_of(from).to_months()) / i64::from(months)
             } else {
@@ -239,7 +242,8 @@ fn parse_time_us(text: &str) -> Option<i64> {
 /// Parses an interval such as `1 hour 30 minutes`, `5m` or `2 days 04:05:06`. The default unit is seconds.
 pub(crate) fn parse_interval(text: &str) -> Result<Interval> {
     let read = || {
-        let (mut sum, mut words) = (Interval::default(), text.split_whitespace().peekable());
+        let mut sum = Interval::default();
+        let mut words = text.split_whitespace().peekable();
         words.peek()?;
         while let Some(word) = words.next() {
             let part = if word.contains(':') {

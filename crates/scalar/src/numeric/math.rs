@@ -45,7 +45,9 @@ impl FixedPoint {
     fn exp(self, x: &BigInt, budget: &mut Budget<'_>) -> Result<BigInt> {
         let halvings = x.bits().saturating_sub(self.bits) + 8;
         let bits = self.bits + halvings;
-        let (mut sum, mut term, mut index) = (BigInt::ZERO, BigInt::from(1) << bits, 0_u32);
+        let mut sum = BigInt::ZERO;
+        let mut term = BigInt::from(1) << bits;
+        let mut index = 0_u32;
         while !term.is_zero() {
             budget.spend(64 + (bits as usize / 128).pow(2))?;
             sum += &term;
@@ -59,7 +61,8 @@ impl FixedPoint {
     fn ln(self, number: &Numeric, budget: &mut Budget<'_>) -> Result<BigInt> {
         let leading_zeros = 4 * number.leading_digits().0.min(0).unsigned_abs();
         let wide = FixedPoint { bits: self.bits + leading_zeros };
-        let (x, mut correct_bits) = (wide.encode(number), 36);
+        let x = wide.encode(number);
+        let mut correct_bits = 36;
         let estimate = (number.approximate_ln(16) * (1_u64 << 48) as f64) as i64;
         let mut logarithm = BigInt::from(estimate) << (wide.bits - 48);
         while correct_bits < self.bits {
@@ -136,7 +139,8 @@ impl Numeric {
         let count = exponent.to_i64().and_then(|count| i32::try_from(count).ok()).filter(|_| is_integer);
         // PostgreSQL 15 does not adapt the scale of an integer power to the size of the result.
         let integer_scale = result_scale(0, &[self]);
-        let (unscaled, unit) = (self.large(), power_of_ten(self.places()));
+        let unscaled = self.large();
+        let unit = power_of_ten(self.places());
         if let Some(count) = count
             && let bits = unscaled.bits().max(unit.bits()) * u64::from(count.unsigned_abs())
             && bits <= EXACT_POWER_BITS_MAX

@@ -21,8 +21,10 @@ fn arithmetic_matches_bigdecimal_across_the_inline_limit() {
     let model = |number: &Numeric| number.to_string().parse::<BigDecimal>().unwrap();
     let hash = |number: &Numeric| BuildHasherDefault::<DefaultHasher>::default().hash_one(number);
     for places in (-5..45).cycle().take(2_000) {
-        let (a, b) = (operand(), operand());
-        let (x, y) = (model(&a), model(&b));
+        let a = operand();
+        let b = operand();
+        let x = model(&a);
+        let y = model(&b);
         assert_eq!(a.cmp(&b), x.cmp(&y));
         assert_eq!(model(&a.plus(&b).unwrap()), &x + &y);
         assert_eq!(model(&a.times(&b).unwrap()), &x * &y);

@@ -71,7 +71,8 @@ const BOUND: &[BoundEntry] = &[
         Ok(bound(a, lower_bound(call.types) + length(&a[0]) - 1))
     }),
     ("array_dims", "anyarray -> text", |a, call| {
-        let (first, count) = (lower_bound(call.types), length(&a[0]));
+        let first = lower_bound(call.types);
+        let count = length(&a[0]);
         Ok((count > 0).then(|| format!("[{first}:{}]", first + count - 1)).into())
     }),
     ("array_to_string", "anyarray, text, text? => text", |a, call| {
@@ -175,7 +176,7 @@ fn positions(arguments: &[Datum], types: &[SqlType]) -> impl Iterator<Item = Dat
 
 /// Counts the elements of `array` that occur in `other`. NULL occurs nowhere.
 fn count_in(array: &Datum, other: &Datum, budget: &mut Budget<'_>) -> Result<i64> {
-    let mut sorted = Vec::from_iter(other.elements().iter().filter(|element| !element.is_null()));
+    let mut sorted: Vec<_> = other.elements().iter().filter(|element| !element.is_null()).collect();
     budget.sort(&mut sorted, |element| std::slice::from_ref(*element), <[Datum]>::cmp)?;
     array.elements().iter().try_fold(0, |count, element| {
         budget.spend(element.steps() * (sorted.len() + 1).ilog2() as usize)?;
@@ -200,7 +201,8 @@ pub(super) fn input(text: &str, element: SqlType, zone: &TimeZone) -> Result<Dat
             malformed()
         });
     };
-    let (mut rest, mut array) = (inside.trim_start_matches(SPACE), Builder::default());
+    let mut rest = inside.trim_start_matches(SPACE);
+    let mut array = Builder::default();
     if rest.starts_with('{') {
         return Err(SqlError::unsupported("a multidimensional array"));
     }
@@ -219,7 +221,8 @@ pub(super) fn input(text: &str, element: SqlType, zone: &TimeZone) -> Result<Dat
 /// Returns the value of the first element in `text`, and the length of its notation.
 fn read_element(text: &str) -> Option<(String, usize)> {
     let is_quoted = text.starts_with('"');
-    let (mut value, mut characters) = (String::new(), text[usize::from(is_quoted)..].chars());
+    let mut value = String::new();
+    let mut characters = text[usize::from(is_quoted)..].chars();
     // The lengths of the value and its notation without trailing whitespace.
     let mut lengths = None;
     while let Some(character) = characters.next() {

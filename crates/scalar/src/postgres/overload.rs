@@ -174,7 +174,8 @@ impl Overload {
         let formals = self.formals(given.len()).into_iter().zip(given);
         let types: Vec<SqlType> = formals.map(|(formal, given)| formal.actual(*given, element)).collect();
         let result = self.results.first()?.1.actual(element, element);
-        let (parameters, zone) = (types.clone(), zone.clone());
+        let parameters = types.clone();
+        let zone = zone.clone();
         let Code::Set(code) = self.code else {
             let function = Function::typed(self.name, &parameters, result, move |arguments, budget| {
                 self.call(arguments, &mut Call { budget, types: &types, result, zone: &zone })

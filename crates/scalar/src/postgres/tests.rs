@@ -27,8 +27,10 @@ fn no_two_overloads_have_the_same_parameters() {
 
 #[test]
 fn extreme_arguments_give_an_error_or_a_value_of_the_declared_type() {
-    let (mut random, zone) = (SmallRng::seed_from_u64(1), datetime::find_zone("America/New_York").unwrap());
-    let (mut samples, mut failures) = (BTreeMap::<SqlType, Vec<Datum>>::new(), Vec::new());
+    let mut random = SmallRng::seed_from_u64(1);
+    let zone = datetime::find_zone("America/New_York").unwrap();
+    let mut samples = BTreeMap::<SqlType, Vec<Datum>>::new();
+    let mut failures = Vec::new();
     let mut sample = |to: SqlType, random: &mut SmallRng| {
         let parse = || SAMPLES.split('|').filter_map(|text| input(text, to, &UTC).ok()).collect();
         samples.entry(to).or_insert_with(parse).choose(random).unwrap().clone()

@@ -59,7 +59,8 @@ async fn wait_for_policies(service: &RulesService, predicate: impl Fn(&Policy) -
 
 async fn fire_timers(service: &RulesService) {
     // Always check once, because a previous leader may have left timers whose rules no longer exist.
-    let (mut next_us, mut seen) = (Some(0), Vec::<(u64, Arc<Policy>)>::new());
+    let mut next_us = Some(0);
+    let mut seen = Vec::<(u64, Arc<Policy>)>::new();
     let mut pace = TimerPace::default();
     loop {
         let is_due = |next_us: Option<i64>| next_us.is_some_and(|next_us| next_us <= clock::wall_us());
@@ -70,7 +71,7 @@ async fn fire_timers(service: &RulesService) {
         // Only decisions create timers, so the partitions need no polling unless a decision count has
         // changed.
         let count = |policy: Arc<Policy>| (policy.stats.counters.decisions(), policy);
-        let counts = Vec::from_iter(with_timers.into_iter().map(count));
+        let counts: Vec<_> = with_timers.into_iter().map(count).collect();
         let is_same =
             counts.iter().zip(&seen).all(|(now, then)| now.0 == then.0 && Arc::ptr_eq(&now.1, &then.1));
         if is_due(next_us) || counts.len() != seen.len() || !is_same {
@@ -81,7 +82,8 @@ async fn fire_timers(service: &RulesService) {
                         .failures
                         .iter()
                         .for_each(|failure| tracing::error!("cannot write a finding: {failure}"));
-                    (next_us, seen) = (report.next_us, counts);
+                    next_us = report.next_us;
+                    seen = counts;
                 }
                 Err(error) => {
                     if matches!(&error, CallError::Failed(failure) if failure.kind == FailureKind::Interrupted)

@@ -55,7 +55,8 @@ impl WorkingCopy {
         // on the server. In that case, infer a conflict from the deployment history.
         let is_by_other =
             unseen.first().is_some_and(|line| line.author.is_some() && line.author != self.author);
-        let (was_changed, removes) = (unseen.len() > 1, lost.iter().any(|it| it.after.is_none()));
+        let was_changed = unseen.len() > 1;
+        let removes = lost.iter().any(|it| it.after.is_none());
         let is_conflict = base.is_some() || is_by_other || was_changed && removes;
         if lost.is_empty() || !(is_conflict || was_changed || removes) {
             return Ok(None);

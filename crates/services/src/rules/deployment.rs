@@ -229,9 +229,11 @@ impl DeployRequest {
         pack: PackDef,
         mut guards: ByRule<Guard>,
     ) -> Result<Receipt, SchemaRejection> {
-        let ((ruleset, pack), is_rollback) = (with_ruleset(pack).await?, self.terms.is_rollback);
+        let (ruleset, pack) = with_ruleset(pack).await?;
+        let is_rollback = self.terms.is_rollback;
         let change_by = if is_rollback { SchemaChange::by_rules } else { SchemaChange::by_pack };
-        let (_models, mut overwritten) = (models::load(&service.router, &pack).await?, None);
+        let _models = models::load(&service.router, &pack).await?;
+        let mut overwritten = None;
         // A request that approves a proposal needs no conflict check. The proposal was checked when it was
         // submitted, and any deployment since then would have voided it.
         if !service.change_control.requires_four_eyes() {
@@ -437,7 +439,8 @@ impl DeployRequest {
             service.change_control.require_upgrade_complete()?;
         }
         let _models = models::load(&service.router, &candidate).await?;
-        let ((ruleset, candidate), before) = (with_ruleset(candidate).await?, service.router.registry());
+        let (ruleset, candidate) = with_ruleset(candidate).await?;
+        let before = service.router.registry();
         let plan = move |registry: &Registry, now_us| {
             self.check(registry, &candidate.name)?;
             let pack = active_pack(registry, &candidate.name)?;
@@ -468,7 +471,8 @@ pub(super) async fn demote(
         expected_ruleset: Some(policy.id.ruleset.to_string()),
         ..DeployRequest::default()
     };
-    let (pack, policy) = (policy.id.pack.clone(), policy.id.name.clone());
+    let pack = policy.id.pack.clone();
+    let policy = policy.id.name.clone();
     let plan = move |registry: &Registry, now_us| {
         request.check(registry, &pack)?;
         let pack = active_pack(registry, &pack)?;

@@ -27,16 +27,20 @@ const STEPS_MAX: u64 = 16;
 /// Keeps the index up to date. Never returns.
 pub(super) async fn run(service: &RulesService) {
     let all = Vec::from_iter(0..service.router.ring().partitions());
-    let (mut registry, mut behind) = (service.router.registry(), Vec::new());
+    let mut registry = service.router.registry();
+    let mut behind = Vec::new();
     // The first round is due at once, because the previous leader may have left a backlog.
-    let (mut seen, mut due) = (0, delay(&registry).map(|_| clock::now()));
+    let mut seen = 0;
+    let mut due = delay(&registry).map(|_| clock::now());
     loop {
         let next_change = service.schema_changes.next_change();
-        let (current, started) = (service.router.registry(), clock::now());
+        let current = service.router.registry();
+        let started = clock::now();
         if !Arc::ptr_eq(&current, &registry) {
             // Recompiled policies count from zero.
             due = delay(&registry).map(|_| started).or(due);
-            (registry, seen) = (current, 0);
+            registry = current;
+            seen = 0;
         }
         let arrived = changes(&registry).saturating_sub(seen);
         match delay(&registry) {
@@ -48,7 +52,9 @@ pub(super) async fn run(service: &RulesService) {
         if due.is_some_and(|due| due <= started) || arrived >= BATCH * all.len() as u64 {
             // Under load, a round waits behind many calls, so it must take on more than they add.
             steps += arrived.checked_div(BATCH * behind.len() as u64).unwrap_or(0);
-            (behind, seen, due) = (all.clone(), seen + arrived, None);
+            behind = all.clone();
+            seen = seen + arrived;
+            due = None;
         }
         match round(service, &behind, steps.min(STEPS_MAX)).await {
             Ok(rest) => behind = rest,
@@ -79,12 +85,14 @@ fn delay(registry: &Registry) -> Option<Duration> {
 
 /// Runs `steps` steps in each of the partitions, and returns those that are still behind.
 async fn round(service: &RulesService, partitions: &[u16], steps: u64) -> Result<Vec<u16>, CallError> {
-    let (mut calls, mut last) = (SystemCalls::new(&service.router), Vec::new());
+    let mut calls = SystemCalls::new(&service.router);
+    let mut last = Vec::new();
     for _ in 0..steps {
         let add = |partition: &u16| calls.add(Some(*partition), &IndexStep { work: STEP_WORK });
         last = partitions.iter().map(add).collect::<Result<_, _>>()?;
     }
-    let (mut results, mut behind) = (calls.submit(RunOn::Owner).await?.results().await?, Vec::new());
+    let mut results = calls.submit(RunOn::Owner).await?.results().await?;
+    let mut behind = Vec::new();
     for (partition, handle) in partitions.iter().zip(last) {
         behind.extend(results.take(handle)?.then_some(*partition));
     }

@@ -105,7 +105,9 @@ pub struct Job {
 
 impl Progress for Job {
     fn begin(&mut self, phase: &'static str, steps: Option<u64>) {
-        (self.phase, self.done, self.total) = (phase, 0, steps);
+        self.phase = phase;
+        self.done = 0;
+        self.total = steps;
     }
 
     fn advance(&mut self, steps: u64) -> Result<(), Abort> {
@@ -115,7 +117,8 @@ impl Progress for Job {
             return Ok(());
         }
         self.report_progress()?;
-        let (usage, limit) = (self.service.process.usage(), self.service.config.limits.memory_bytes);
+        let usage = self.service.process.usage();
+        let limit = self.service.config.limits.memory_bytes;
         // Caches and unflushed rows give way when a job needs their memory. The job must end before the
         // node reaches the limit and rejects writes.
         let tier = *self.service.board.disk_tier.lock();
@@ -159,8 +162,9 @@ impl Job {
         caller: Option<Caller>,
         work: impl FnOnce(&mut Job) -> Result<T> + Send + 'static,
     ) -> std::io::Result<mpsc::Receiver<JobEvent<T>>> {
-        let (service, runtime, (events, receiver)) =
-            (service.clone(), tokio::runtime::Handle::current(), mpsc::channel(4));
+        let service = service.clone();
+        let runtime = tokio::runtime::Handle::current();
+        let (events, receiver) = mpsc::channel(4);
         std::thread::Builder::new().name("rules".to_string()).spawn(move || {
             leave_inherited_cpu();
             lower_priority();
@@ -245,7 +249,8 @@ impl Job {
     fn scratch(&self) -> Rc<dyn Scratch> {
         let service = self.service.clone();
         let memory_bytes = service.disk_tier.memory_limit_bytes;
-        let (buffer_bytes, throttle) = ((memory_bytes / 64) as usize, service.board.throttle().into());
+        let buffer_bytes = (memory_bytes / 64) as usize;
+        let throttle = service.board.throttle().into();
         Rc::new(JobScratch { service, buffer_bytes, throttle })
     }
 
@@ -253,7 +258,8 @@ impl Job {
     /// would cause priority inversion.
     fn call<C: SystemCall<Answer: Send> + Send>(&self, call: C) -> Result<C::Answer> {
         self.check_revoked()?;
-        let (router, (reply, result)) = (self.service.router.clone(), oneshot::channel());
+        let router = self.service.router.clone();
+        let (reply, result) = oneshot::channel();
         self.runtime.spawn(async move { drop(reply.send(system::call(&router, None, call).await)) });
         Ok(result.blocking_recv()??)
     }
@@ -274,7 +280,8 @@ impl Job {
         let change = (!candidate.files.is_empty())
             .then(|| SchemaChange::by_pack(&registry, candidate, 0))
             .transpose()?;
-        let (pack, candidate) = (&candidate.name, change.as_ref().map(|(change, _)| change.after()));
+        let pack = &candidate.name;
+        let candidate = change.as_ref().map(|(change, _)| change.after());
         Ok(Backtest { pack, active: registry.policies(), candidate, reinstates, period, ranking }.compare(
             &HistorySnapshot::new(&views, self.scratch()),
             self,
@@ -308,7 +315,8 @@ impl Job {
         let policy = registry.policies().find(name)?;
         let keys = schedules::entity_keys(policy, &views, &mut || self.throttle.step())?;
         drop(views);
-        let (entities, mut changed) = (keys.len(), 0);
+        let entities = keys.len();
+        let mut changed = 0;
         self.begin("judging", Some(entities as u64));
         for keys in schedules::steps(policy, keys, BATCH_SIZE)? {
             let count = keys.len();

@@ -33,9 +33,12 @@ pub(super) async fn require_success(
     pack: PackDef,
 ) -> Result<(), SchemaRejection> {
     let outcomes = outcomes(service, pack).await?;
-    let failures = Vec::from_iter(outcomes.iter().filter_map(|case| {
-        Some(format!("\n  {:.100}: {:.200}: {:.500}", case.file, case.name, case.failure.as_ref()?))
-    }));
+    let failures: Vec<_> = outcomes
+        .iter()
+        .filter_map(|case| {
+            Some(format!("\n  {:.100}: {:.200}: {:.500}", case.file, case.name, case.failure.as_ref()?))
+        })
+        .collect();
     if failures.is_empty() {
         return Ok(());
     }
@@ -67,9 +70,10 @@ pub async fn outcomes(
 
 fn run(job: &mut Job, registry: &Registry, pack: &PackDef) -> Result<Vec<CaseOutcome>> {
     // Count CPU time, so that the outcome does not depend on the load of the server.
-    let (started, mut steps) = (clock::thread_time(), 0);
-    let (time_max, steps_max) =
-        (Duration::from_millis(limits::PACK_TESTS_MAX_MS), limits::PACK_TEST_STEPS_MAX);
+    let started = clock::thread_time();
+    let mut steps = 0;
+    let time_max = Duration::from_millis(limits::PACK_TESTS_MAX_MS);
+    let steps_max = limits::PACK_TEST_STEPS_MAX;
     let outcomes = pack_tests::run_interruptibly(registry, pack, &mut || {
         steps += 1;
         if steps > steps_max || clock::thread_time() - started > time_max {
@@ -107,7 +111,8 @@ pub async fn stored(
 ) -> Result<Vec<(String, String)>, SchemaRejection> {
     let call = RulesetFind { pack: TESTS.to_owned(), ruleset: ruleset.0 };
     let stored = system::call(&service.router, Some(0), call).await?;
-    let (config, pack) = (service.config.clone(), pack.to_owned());
+    let config = service.config.clone();
+    let pack = pack.to_owned();
     let read = move || {
         if let Some(tests) = stored.and_then(|stored| stored.pack(&pack)) {
             return Ok(tests.files);

@@ -67,14 +67,17 @@ mod tests {
             let config = toml::from_str(&format!("url = 'http://{at}/base/'\n{keys}")).unwrap();
             let external = External::new(&config).unwrap().expect("a URL is configured");
             let serve = async {
-                let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
+                let mut stream = listener.accept().await.unwrap().0;
+                let mut request = Vec::new();
                 while !request.ends_with(b"body") {
                     assert_ne!(stream.read_buf(&mut request).await.unwrap(), 0);
                 }
                 stream.write_all(response).await.unwrap();
                 String::from_utf8(request).unwrap()
             };
-            let (method, path, query) = ("POST".into(), "/subjects/a%2Fb".into(), "x=1".into());
+            let method = "POST".into();
+            let path = "/subjects/a%2Fb".into();
+            let query = "x=1".into();
             let request = Request { method, path, query, body: b"body".to_vec() };
             let (response, sent) = tokio::join!(external.handle(request), serve);
             (response, sent, at.to_string())

@@ -133,7 +133,8 @@ impl Schemas {
         match response.status {
             200 => response.read::<Registered>().map(|registered| registered.id),
             409 | 422 => {
-                let (subject, reason) = (subject.to_string(), response.message());
+                let subject = subject.to_string();
+                let reason = response.message();
                 Err(SchemasError::Refused { subject, reason })
             }
             _ => Err(response.to_error()),

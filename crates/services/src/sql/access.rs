@@ -84,7 +84,9 @@ pub(super) fn audit_reads(caller: &Caller, catalog: &Catalog, tables: BTreeSet<T
             caller.audit_personal_read(&table.name);
         }
     }
-    tables.into_iter().for_each(|table| drop(caller.mask(catalog, table)));
+    for table in tables {
+        drop(caller.mask(catalog, table));
+    }
 }
 
 /// Audits a transaction's reads and inserts, and returns the audit subject for its updates and deletes, if
@@ -105,7 +107,8 @@ pub(super) fn audit_writes(
                 continue;
             }
         };
-        let (name, mut tables) = (catalog.table(write.table()).name.as_str(), write.tables());
+        let name = catalog.table(write.table()).name.as_str();
+        let mut tables = write.tables();
         match write.verb() {
             _ if is_trial => {}
             _ if write.is_upsert() => caller.audit_write(format_args!("UPSERT in {name}")),

@@ -84,7 +84,8 @@ impl Trial {
 
     /// Records the results that are sent to the client.
     pub fn record(&mut self, results: &[StatementResult]) {
-        (self.results, self.digest) = (results.len(), digest(results));
+        self.results = results.len();
+        self.digest = digest(results);
     }
 
     /// Fails unless `results` starts with the recorded results.
@@ -118,9 +119,10 @@ impl Batch {
 
     /// Names the failed entry in `error`, if there are several.
     pub(super) fn locate(&self, error: SqlError, position: usize) -> SqlError {
-        match self.mode != BatchMode::Load && self.entries().nth(1).is_some() {
-            true => error.within(format_args!("statement {} of the batch", position + 1)),
-            false => error,
+        if self.mode != BatchMode::Load && self.entries().nth(1).is_some() {
+            error.within(format_args!("statement {} of the batch", position + 1))
+        } else {
+            error
         }
     }
 
@@ -163,7 +165,8 @@ pub(super) async fn attempt(
     request: Arc<Request>,
     batch: Arc<Batch>,
 ) -> Result<Vec<StatementResult>, Reason> {
-    let (scope, planning) = (Scope::new(service, caller), (request.clone(), batch.clone(), caller.clone()));
+    let scope = Scope::new(service, caller);
+    let planning = (request.clone(), batch.clone(), caller.clone());
     let catalog = scope.catalog.clone();
     let watch = Watch::new(service, &request, caller.clone());
     let planned = plan_within_budget(service, watch.clone(), move |budget| {

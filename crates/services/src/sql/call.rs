@@ -111,11 +111,13 @@ async fn with_plan<T: Send + 'static>(
     finish: impl FnOnce(ProcedureId, &Arc<Procedure>, CallPlan) -> Result<T, SqlError> + Send + 'static,
 ) -> Result<T, Reason> {
     let watch = Watch::new(service, &request, caller.clone());
-    let (router, caller) = (service.router.clone(), caller.clone());
+    let router = service.router.clone();
+    let caller = caller.clone();
     let plan = move |budget: &PlanBudget| -> Result<T, Reason> {
         let script = Script::parse_as(&request.text, request.conventions, budget)?.expect("CALL is not DDL");
         let call = ProcedureCall::new(&script)?;
-        let (id, registry) = (router.admit(&call.name()).map_err(rejection)?, router.registry());
+        let id = router.admit(&call.name()).map_err(rejection)?;
+        let registry = router.registry();
         let procedure = &registry.get(id).procedure;
         let is_rejected = will_run && request.is_read_only && !procedure.read_only;
         // The check also writes to the audit log, which must not report a call that will not run.
@@ -162,12 +164,11 @@ fn parameters(procedure: &Procedure) -> Vec<CallParameter> {
     let parameter =
         |name: &str, sql_type, is_optional| CallParameter { name: name.to_string(), sql_type, is_optional };
     match &procedure.signature {
-        Some(signature) => Vec::from_iter(
-            signature
-                .parameters
-                .iter()
-                .map(|it| parameter(&it.name, it.sql_type, it.has_default || it.mode == ParameterMode::Out)),
-        ),
+        Some(signature) => signature
+            .parameters
+            .iter()
+            .map(|it| parameter(&it.name, it.sql_type, it.has_default || it.mode == ParameterMode::Out))
+            .collect::<Vec<_>>(),
         None => procedure
             .parameters
             .iter()
@@ -182,7 +183,9 @@ fn encode(procedure: &Procedure, positions: Vec<usize>, values: Vec<Datum>) -> R
         return Err(SqlError::new(ErrorKind::Limit, message));
     }
     let mut arguments = vec![None; parameters(procedure).len()];
-    positions.into_iter().zip(values).for_each(|(position, value)| arguments[position] = Some(value));
+    for (position, value) in positions.into_iter().zip(values) {
+        arguments[position] = Some(value);
+    }
     if let Some(signature) = &procedure.signature {
         let inputs =
             arguments.into_iter().zip(&signature.parameters).filter(|(_, it)| it.mode != ParameterMode::Out);
@@ -228,7 +231,7 @@ fn results(
         None => (decode_tables(procedure, &response)?, Vec::new()),
     };
     *notices.lock() = raised;
-    let reservations = Vec::from_iter((1..sets.len()).map(|_| service.memory_pool.reservation()));
+    let reservations: Vec<_> = (1..sets.len()).map(|_| service.memory_pool.reservation()).collect();
     // The last result is freed last, so it holds the whole reservation.
     let results = sets.into_iter().zip(reservations.into_iter().chain([memory]));
     let is_write = !procedure.read_only;
@@ -244,7 +247,8 @@ fn decode_tables(procedure: &Procedure, response: &Response<'_>) -> Result<Vec<R
         // The table has only physical types, which do not include BOOLEAN and UUID.
         let declared = procedure.result_types.get(sets.len()).cloned();
         let declared = declared.unwrap_or_else(|| procedure.result_columns.iter().map(|it| it.1).collect());
-        let (mut columns, mut types) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut types = Vec::new();
         for (position, (name, physical)) in table.columns().enumerate() {
             let declared = declared.get(position).copied().filter(|it| code::of(*it) == physical);
             types.push(declared.or(code::to_type(physical)).expect("procedures return column types"));

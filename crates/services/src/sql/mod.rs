@@ -135,7 +135,8 @@ impl Request {
 
     /// Returns the planning context, with unbound parameters.
     fn plan_context<'a>(&'a self, scope: &'a Scope) -> PlanContext<'a> {
-        let (conventions, extension) = (self.conventions, self.extension.as_deref());
+        let conventions = self.conventions;
+        let extension = self.extension.as_deref();
         PlanContext {
             masks_personal: scope.masks_personal,
             system_views: &scope.system_views,
@@ -157,7 +158,8 @@ struct Scope {
 
 impl Scope {
     fn new(service: &SqlService, caller: &Caller) -> Scope {
-        let (registry, masks_personal) = (service.router.registry(), access::masks_personal(caller));
+        let registry = service.router.registry();
+        let masks_personal = access::masks_personal(caller);
         let system_views = system_views::views(registry.policies(), registry.catalog(), masks_personal);
         Scope { catalog: registry.catalog().clone(), system_views, masks_personal }
     }
@@ -246,8 +248,10 @@ pub async fn run(
         return Ok(call::run(service, caller, request).await?);
     }
     caller.require(Permission::SqlRead, "run SQL queries")?;
-    let (began, timeout) = (clock::now(), request.timeout);
-    let (mut request, mut attempts) = (Arc::new(request), 1);
+    let began = clock::now();
+    let timeout = request.timeout;
+    let mut request = Arc::new(request);
+    let mut attempts = 1;
     loop {
         match attempt(service, caller, request.clone()).await {
             Err(StatementError { reason: Reason::Statement(error), has_written: false, .. })
@@ -275,7 +279,8 @@ async fn attempt(
         return Ok(batch::attempt(service, caller, request, batch).await?);
     }
     let scope = Scope::new(service, caller);
-    let (catalog, planning) = (scope.catalog.clone(), (request.clone(), service.clone()));
+    let catalog = scope.catalog.clone();
+    let planning = (request.clone(), service.clone());
     let watch = Watch::new(service, &request, caller.clone());
     let planned = plan_within_budget(service, watch.clone(), move |budget| {
         let (request, service) = planning;
@@ -306,7 +311,8 @@ async fn attempt(
     };
     groups.iter().try_for_each(|group| group.authorize(caller, &catalog))?;
     write::check_resumable(&groups)?;
-    let (mut results, mut has_written) = (Vec::new(), false);
+    let mut results = Vec::new();
+    let mut has_written = false;
     for group in groups {
         let job = Job {
             service: service.clone(),
@@ -350,10 +356,13 @@ async fn plan_within_budget<T: Send + 'static>(
     watch: Watch,
     plan: impl FnOnce(&PlanBudget) -> Result<T, SqlError> + Send + 'static,
 ) -> Result<(Result<T, SqlError>, Reservation), Reason> {
-    let (pool, queued, deadline) = (service.memory_pool.clone(), clock::now(), watch.clone());
+    let pool = service.memory_pool.clone();
+    let queued = clock::now();
+    let deadline = watch.clone();
     let work = move || {
         watch.exclude_wait(queued.elapsed());
-        let (budget, mut memory) = (PlanBudget::new(watch.monitor(pool.reservation())), pool.reservation());
+        let budget = PlanBudget::new(watch.monitor(pool.reservation()));
+        let mut memory = pool.reservation();
         (plan(&budget).inspect(|_| memory.force_resize(budget.bytes())), memory)
     };
     Ok(deadline.within_timeout(service.plan_slots.clone().run(work)).await??)
@@ -408,11 +417,12 @@ fn plan_groups(
     let plan_context = PlanContext { values: Some(&request.values), ..request.plan_context(scope) };
     let statements = tollgate_sql::plan(&script, &plan_context)?.statements;
     let reads_tables = |statement: &Statement| matches!(statement, Statement::Query(query) if query.partition_scope(service.router.ring()) != PartitionScope::None);
-    let mut without_indexes = match statements.iter().any(reads_tables) {
-        true => tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..plan_context })?
+    let mut without_indexes = if statements.iter().any(reads_tables) {
+        tollgate_sql::plan(&script, &PlanContext { has_indexes: false, ..plan_context })?
             .statements
-            .into_iter(),
-        false => Vec::new().into_iter(),
+            .into_iter()
+    } else {
+        Vec::new().into_iter()
     };
     let mut groups = Vec::new();
     for statement in statements {
@@ -493,7 +503,8 @@ async fn change_schema(
         Conventions::PostgreSql => ddl::Dialect::PostgreSql,
         Conventions::VoltDb => ddl::Dialect::VoltDb,
     };
-    let (catalog, ddl_text) = (service.router.registry().catalog().clone(), text.to_string());
+    let catalog = service.router.registry().catalog().clone();
+    let ddl_text = text.to_string();
     let difference = service
         .plan_slots
         .clone()
@@ -503,7 +514,8 @@ async fn change_schema(
         return Ok(service.schema_changes.confirm().await.map(|()| Vec::new())?);
     };
     service.change_control.require_upgrade_complete()?;
-    let (planned, statements) = (record.clone(), text.to_string());
+    let planned = record.clone();
+    let statements = text.to_string();
     let inspect = move |before: &Catalog, after: &Catalog| {
         planned.describe(|| {
             // Recreating a topic deletes its records without changing the catalog.
@@ -528,7 +540,9 @@ async fn change_schema(
                 let warning = "DDL interprets dates and times in UTC, not in the session's time zone";
                 warnings.push(warning.to_owned());
             }
-            warnings.iter().for_each(|warning| tracing::warn!("schema change: {warning}"));
+            for warning in warnings.iter() {
+                tracing::warn!("schema change: {warning}");
+            }
             if service.change_control.has_older_files() {
                 tracing::warn!("another node has newer schema files, which may override this DDL");
             }

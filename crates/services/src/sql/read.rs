@@ -71,7 +71,9 @@ pub(super) async fn run(
         None | Some(Err(SqlError { kind: ErrorKind::Limit, .. })) => {}
         Some(outcome) => return Ok(to_results(outcome?, Duration::ZERO)),
     }
-    let (slots, watch, requested_at) = (job.service.slots.clone(), job.watch.clone(), clock::now());
+    let slots = job.service.slots.clone();
+    let watch = job.watch.clone();
+    let requested_at = clock::now();
     let work = move || {
         job.watch.exclude_wait(requested_at.elapsed());
         job.watch.check()?;
@@ -82,7 +84,9 @@ pub(super) async fn run(
 
 /// Runs short queries that read no table in a planning slot, so that they do not wait for table scans.
 async fn compute(job: &Job, queries: &Arc<[Plans]>, rows_max: usize) -> Result<Outcome, Reason> {
-    let (slots, job, queries) = (job.service.plan_slots.clone(), job.clone(), queries.clone());
+    let slots = job.service.plan_slots.clone();
+    let job = job.clone();
+    let queries = queries.clone();
     let work = move || {
         let watch = &mut budget(limits::TABLELESS_QUERY_ROWS_MAX, job.monitor());
         let queries = queries.iter().map(Plans::without_indexes);
@@ -106,7 +110,7 @@ fn scan(
     request: &Request,
 ) -> Result<Vec<StatementResult>, Reason> {
     let queries: Vec<&Query> = queries.iter().map(Plans::without_indexes).collect();
-    let tables = Vec::from_iter(queries.iter().flat_map(|query| query.tables()));
+    let tables: Vec<_> = queries.iter().flat_map(|query| query.tables()).collect();
     let board = &job.service.board;
     job.watch
         .allow_disk_scan(board.sum_tables(|it| if tables.contains(&it.table) { it.disk_bytes } else { 0 }));
@@ -184,7 +188,8 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     }
 
     fn freeze(&self, partition: usize) -> Result<ReadSnapshot, SqlError> {
-        let (Job { service, watch, .. }, requested_at) = (self.job, clock::now());
+        let Job { service, watch, .. } = self.job;
+        let requested_at = clock::now();
         self.turn.take().into_iter().for_each(MutexGuard::unlock_fair);
         let wait_max = watch.remaining().min(Duration::from_millis(limits::QUERY_TURN_WAIT_MAX_MS));
         self.turn.set(service.views.turn.try_lock_for(wait_max));
@@ -204,7 +209,8 @@ impl SnapshotSource for SequentialSnapshots<'_> {
     }
 
     fn freeze_slice(&self, partition: usize, cursor: SliceCursor) -> Result<HistorySlice, SqlError> {
-        let (Job { service, watch, .. }, requested_at) = (self.job, clock::now());
+        let Job { service, watch, .. } = self.job;
+        let requested_at = clock::now();
         let slice = service.executors.freeze_slice(partition as PartitionId, cursor, watch.remaining());
         let slice = slice.and_then(|slice| slice.context("rows moved during the scan"));
         // Time spent waiting for earlier calls to commit does not count against the query.
@@ -227,7 +233,9 @@ fn execute_all<'q>(
     (watch, memory_bytes, clock): (Monitor<'_>, usize, Clock),
     rows_max: usize,
 ) -> Outcome {
-    let (ring, random, clock) = (Some(job.service.router.ring()), random(), Some(&clock));
+    let ring = Some(job.service.router.ring());
+    let random = random();
+    let clock = Some(&clock);
     let mut environment =
         Environment { parameters: &[], now_us: job.now_us, random, clock, ring, memory_bytes, watch };
     let execute = |query: &Query| {
@@ -245,7 +253,8 @@ fn execute_all<'q>(
 
 /// Returns snapshots of the partitions in `scope`, and their age.
 fn freeze(job: &Job, scope: PartitionScope, request: &Request) -> Result<(Snapshots, Duration), Reason> {
-    let (executors, remaining) = (&job.service.executors, job.watch.remaining());
+    let executors = &job.service.executors;
+    let remaining = job.watch.remaining();
     let fresh = |views| (Arc::new(views), Duration::ZERO);
     let from_replica = |copy: LocalCopy, partitions: Range<PartitionId>| {
         let views = partitions.map(|partition| executors.freeze_copy(partition, copy, remaining));
@@ -308,7 +317,8 @@ async fn look_up(
     scope: PartitionScope,
     rows_max: usize,
 ) -> Result<Outcome, Reason> {
-    let (router, outcome) = (&job.service.router, Arc::new(Mutex::new(Ok(Vec::new()))));
+    let router = &job.service.router;
+    let outcome = Arc::new(Mutex::new(Ok(Vec::new())));
     let registry = router.registry().clone();
     let ticket = registry.tasks().put(Lookup {
         job: job.clone(),

@@ -49,7 +49,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 impl Watch {
     /// Starts the timer for a request.
     pub(super) fn new(service: &SqlService, request: &Request, caller: Caller) -> Watch {
-        let (timeout, cancellation) = (request.timeout, request.cancellation.clone());
+        let timeout = request.timeout;
+        let cancellation = request.cancellation.clone();
         // Even an unlimited timeout must be small enough to compute a deadline from.
         let max_ms = u32::try_from(service.timeout_max_ms).ok().filter(|ms| *ms > 0).unwrap_or(u32::MAX);
         let running_max = timeout.unwrap_or(QUERY_MAX).min(Duration::from_millis(max_ms.into()));

@@ -54,7 +54,8 @@ pub(super) async fn run(
     statements: Vec<Statement>,
     request: Arc<Request>,
 ) -> Result<Vec<StatementResult>, Reason> {
-    let (caller, is_large) = (job.watch.caller.clone(), statements.len() > MANY_STATEMENTS);
+    let caller = job.watch.caller.clone();
+    let is_large = statements.len() > MANY_STATEMENTS;
     let is_trial = request.batch.as_ref().is_some_and(|batch| batch.mode == BatchMode::Trial);
     let prepare = async {
         let subject = access::audit_writes(&caller, &job.catalog, &statements, is_trial);
@@ -81,15 +82,15 @@ async fn submit(
     {
         service.views.invalidate();
         // An earlier attempt has committed, and its receipt holds only the row counts.
-        return match returns_rows {
-            true => Err(CallError::Failed(response_lost()).into()),
-            false => {
-                Ok(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }).collect())
-            }
+        return if returns_rows {
+            Err(CallError::Failed(response_lost()).into())
+        } else {
+            Ok(counts.into_iter().map(|rows| StatementResult::Change { rows: rows as u64 }).collect())
         };
     }
-    let (home, outcome, is_trial) =
-        (task.transaction.single_partition(), task.outcome.clone(), task.is_trial);
+    let home = task.transaction.single_partition();
+    let outcome = task.outcome.clone();
+    let is_trial = task.is_trial;
     if task.transaction.needs_prescan() {
         let watch = task.job.watch.clone();
         let search = service.slots.clone().run(move || task.search().map(|()| task));
@@ -207,7 +208,8 @@ impl WriteTask {
     }
 
     fn search(&mut self) -> Result<(), Reason> {
-        let (job, executors) = (&self.job, &self.job.service.executors);
+        let job = &self.job;
+        let executors = &self.job.service.executors;
         for _ in 0..SCAN_PASSES_MAX {
             let views = match self.transaction.single_partition() {
                 Some(partition) => {

@@ -85,7 +85,9 @@ impl CallStats {
     /// Records the latency of a batch of replies.
     pub fn record_replies(&self, arrivals: &[Arrival], now_us: u64) {
         let inner = &mut *self.0.lock();
-        arrivals.iter().for_each(|arrival| inner.record_reply(*arrival, now_us));
+        for arrival in arrivals.iter() {
+            inner.record_reply(*arrival, now_us);
+        }
     }
 
     /// Returns the statistics of each procedure that was called.
@@ -98,7 +100,8 @@ impl Inner {
     /// Matches completed calls to the socket reads that received them.
     fn record_reply(&mut self, arrival: Arrival, now_us: u64) {
         let us = now_us.saturating_sub(arrival.received_us);
-        let (mut calls, mut index) = (arrival.calls, 0);
+        let mut calls = arrival.calls;
+        let mut index = 0;
         // Several reads can have the same microsecond timestamp.
         while calls > 0 && index < self.reads.len() {
             let read = &mut self.reads[index];

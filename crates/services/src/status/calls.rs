@@ -292,8 +292,9 @@ mod tests {
         // These hits were counted under the previous ruleset's numbering and must be ignored.
         counters.procedures[usize::from(id)].rules.get_or_insert_default()[2] = 5;
         let policy = registry.get(id).policy.as_ref().expect("the procedure has a policy");
-        (0..7)
-            .for_each(|_| policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]));
+        for _ in 0..7 {
+            policy.stats.counters.add(tollgate_procedures::transaction::Outcome::Accept, &[3]);
+        }
         let found = procedures(&registry, &counters, &ShortProcedures::new(&registry));
         let found =
             found.iter().find(|status| status.name == "AssessPayment").expect("the procedure is listed");

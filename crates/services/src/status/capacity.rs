@@ -111,7 +111,8 @@ impl Growth {
 impl ProcessMonitor {
     /// Samples the table sizes if a sample is due.
     pub fn sample_growth(&self, registry: &Registry) {
-        let (now_ms, mut growth) = (clock::stopwatch_us() / 1000, self.growth.lock());
+        let now_ms = clock::stopwatch_us() / 1000;
+        let mut growth = self.growth.lock();
         if growth.memory.0.back().is_some_and(|(last_ms, _)| now_ms < last_ms + SAMPLE_INTERVAL_MS) {
             return;
         }
@@ -135,7 +136,8 @@ impl ProcessMonitor {
 
 impl CapacityStatus {
     pub fn gather(monitor: &ProcessMonitor, tier: &DiskTierStats) -> CapacityStatus {
-        let (usage, limits) = (monitor.usage(), &monitor.config.limits);
+        let usage = monitor.usage();
+        let limits = &monitor.config.limits;
         let limit = usage::memory_max(usage, limits.memory_bytes);
         let needed = usage.used_bytes(limit).saturating_sub(tier.unflushed_bytes + tier.cache_bytes);
         let growth = monitor.growth.lock();
@@ -156,7 +158,8 @@ mod tests {
         for (flush_every_s, memory_bytes_per_s) in [(7, 0), (600, 0), (5_000, 0), (600, 500)] {
             let mut growth = Growth::default();
             for second in (0..12_000).step_by(2) {
-                let (tiered_rows, unflushed) = (1_000 + 10 * second, 10 * (second % flush_every_s));
+                let tiered_rows = 1_000 + 10 * second;
+                let unflushed = 10 * (second % flush_every_s);
                 let disk_rows = tiered_rows - unflushed;
                 // In some samples, the files have been written but the rows have not moved yet.
                 let file_bytes = 100 * if second % 20 == 0 { tiered_rows } else { disk_rows };
@@ -183,7 +186,9 @@ mod tests {
     fn only_recent_growth_is_projected() {
         let full_in_s = |samples: u64, bytes: fn(f64) -> f64| {
             let mut trend = Trend::default();
-            (0..samples).for_each(|second| trend.push(1_000 * second, bytes(second as f64)));
+            for second in 0..samples {
+                trend.push(1_000 * second, bytes(second as f64));
+            }
             Projection::new(1_000, &trend).full_in_s
         };
         assert_eq!([0, 5, 6].map(|samples| full_in_s(samples, |second| second)), [None, None, Some(1_000)]);

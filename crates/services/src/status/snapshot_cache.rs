@@ -47,7 +47,8 @@ impl SnapshotCache {
         take_snapshots: impl FnOnce() -> Result<Vec<PositionedSnapshot>, E>,
     ) -> Result<(Snapshots, Duration), E> {
         let mut newest = self.newest.lock();
-        let (now, generation) = (clock::now(), self.generation.load(Ordering::Acquire));
+        let now = clock::now();
+        let generation = self.generation.load(Ordering::Acquire);
         if let Some(entry) = &*newest
             && entry.generation == generation
             && now - entry.requested_at < AGE_MAX
@@ -81,7 +82,8 @@ mod tests {
 
     #[tokio::test]
     async fn snapshots_are_shared_until_invalidated() {
-        let (shared, catalog) = (Arc::new(SnapshotCache::default()), Arc::default());
+        let shared = Arc::new(SnapshotCache::default());
+        let catalog = Arc::default();
         let recent = || shared.recent(&catalog, || Ok::<_, ()>(Vec::new())).unwrap().0;
         // Retry, because the thread may be descheduled for longer than the cache lifetime.
         assert!((0..10).any(|_| Arc::ptr_eq(&recent(), &recent())));

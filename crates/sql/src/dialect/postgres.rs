@@ -257,7 +257,8 @@ fn trim(parser: &mut Parser<'_>) -> Result<Expr, ParserError> {
     parser.expect_token(&Token::LParen)?;
     let trim_where = parser.maybe_parse(|parser| parser.parse_trim_where())?;
     let has_from = parser.parse_keyword(K::FROM);
-    let (mut expr, mut trim_what) = (Box::new(parser.parse_expr()?), None);
+    let mut expr = Box::new(parser.parse_expr()?);
+    let mut trim_what = None;
     if !has_from && parser.parse_keyword(K::FROM) {
         trim_what = Some(std::mem::replace(&mut expr, Box::new(parser.parse_expr()?)));
     } else if parser.consume_token(&Token::Comma) {

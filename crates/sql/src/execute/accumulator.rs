@@ -88,7 +88,8 @@ impl Accumulator {
     }
 
     fn add_other(&mut self, aggregate: &Aggregate, values: &[Datum]) -> Result<usize> {
-        let (value, bytes) = (&values[0], self.state.bytes());
+        let value = &values[0];
+        let bytes = self.state.bytes();
         match &mut self.state {
             State::Datum(total) => aggregate.combine(total, value)?,
             State::Welford(mean, squares) => {
@@ -111,8 +112,8 @@ impl Accumulator {
             (State::Integers(sum), State::Integers(other)) => *sum += other,
             (State::Datum(total), State::Datum(other)) => aggregate.combine(total, other)?,
             (State::Welford(mean, squares), State::Welford(other_mean, other_squares)) => {
-                let (gap, share) =
-                    (other_mean - *mean, later.count as f64 / (self.count + later.count) as f64);
+                let gap = other_mean - *mean;
+                let share = later.count as f64 / (self.count + later.count) as f64;
                 *mean += gap * share;
                 *squares += other_squares + gap * gap * share * self.count as f64;
             }

@@ -89,7 +89,8 @@ impl Groups<'_> {
     }
 
     fn add_to(&mut self, group: usize, number: usize, context: &mut Context<'_>) -> Result<usize> {
-        let (count, aggregate) = (self.aggregates.len(), &self.aggregates[number].1);
+        let count = self.aggregates.len();
+        let aggregate = &self.aggregates[number].1;
         self.row.clear();
         if !aggregate.read(context, &mut self.row)? {
             return Ok(0);

@@ -13,7 +13,9 @@ pub(super) fn retain_in_ranges(
 ) {
     for (load, range) in ranges {
         let null = read_column(load, rows, numbers);
-        let (least, greatest, mut retained) = ((*range.start()).max(null + 1), *range.end(), 0);
+        let least = (*range.start()).max(null + 1);
+        let greatest = *range.end();
+        let mut retained = 0;
         // The loop is branch-free to avoid mispredictions.
         for (index, number) in numbers.iter().enumerate() {
             rows[retained] = rows[index];

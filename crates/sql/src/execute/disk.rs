@@ -31,7 +31,8 @@ pub(super) fn rows<'a>(
             .filter_map(|(mut key, value)| push_key(value, *column_type, &mut key).then_some(key))
             .collect();
     }
-    let (path, bounds) = (access.path, access.bounds(context)?);
+    let path = access.path;
+    let bounds = access.bounds(context)?;
     let rows_of = move |key: Vec<u8>| -> Option<RowStream<'a>> {
         match path {
             Path::Index(index) => {

@@ -175,7 +175,8 @@ fn with_operands<R>(
     apply: impl FnOnce(&Datum, &Datum) -> R,
 ) -> Result<R> {
     if let (Some(left), Some(right)) = (sides[0].as_datum(context), sides[1].as_datum(context)) {
-        let (steps, outcome) = (left.steps().max(right.steps()), apply(left, right));
+        let steps = left.steps().max(right.steps());
+        let outcome = apply(left, right);
         return context.budget.spend(steps).map(|()| outcome);
     }
     Ok(apply(&sides[0].value(context)?, &sides[1].value(context)?))

@@ -59,7 +59,9 @@ impl Batch {
 pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
     let mut slots: Vec<Slot> = scan.early.iter().chain(&scan.late).map(|load| load.slot).collect();
     slots.sort_unstable();
-    let (mut start, mut row, mut bytes_max) = (Vec::new(), Vec::new(), FIRST_BATCH_BYTES);
+    let mut start = Vec::new();
+    let mut row = Vec::new();
+    let mut bytes_max = FIRST_BATCH_BYTES;
     loop {
         let mut batch = Batch::default();
         scan.visit_where(context, may_hold, |context, _| {
@@ -83,7 +85,8 @@ pub(super) fn run(scan: &Scan, context: &mut Context<'_>, sink: Sink<'_>) -> Res
         context.release(&mut batch.reservation);
         try_flow!(flow);
         let Some(end) = batch.end else { return Ok(Flow::Continue) };
-        (start, bytes_max) = (end, (16 * bytes_max).min(context.budget.bytes_max() / 4));
+        start = end;
+        bytes_max = (16 * bytes_max).min(context.budget.bytes_max() / 4);
     }
 }
 

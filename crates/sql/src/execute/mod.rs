@@ -333,6 +333,8 @@ fn outer_join_row(
         return Ok(if kind == JoinKind::Anti { Flow::Continue } else { flow });
     }
     context.budget.spend(nulled.len())?;
-    nulled.iter().for_each(|slot| context.slots[*slot] = Datum::Null);
+    for slot in nulled.iter() {
+        context.slots[*slot] = Datum::Null;
+    }
     sink(context)
 }

@@ -106,7 +106,8 @@ impl Context<'_> {
     fn enter_partition(&mut self, input: &Node, partition: usize) -> Result<()> {
         self.partition_cursor.partition = Some(partition);
         let Partitions::Sequential(source) = self.partitions else { return Ok(()) };
-        let (mut snapshot, mut tables) = (source.freeze(partition)?, tables(input, false));
+        let mut snapshot = source.freeze(partition)?;
+        let mut tables = tables(input, false);
         // A slice can contain rows that are newer than the snapshot of the other tables. An inner join just
         // omits such rows if they have no match, but an outer join would wrongly report them as unmatched.
         // Plans with an outer join therefore do not use slices.
@@ -135,7 +136,8 @@ pub(super) fn run_partitionwise(
     for partition in 0..context.partitions.len() {
         context.enter_partition(input, partition)?;
         let flow = input.run(context, sink);
-        (context.partition_cursor.partition, context.partition_cursor.snapshot) = (None, None);
+        context.partition_cursor.partition = None;
+        context.partition_cursor.snapshot = None;
         for cache in caches {
             if let Cache::Table(table) = std::mem::take(&mut context.caches[*cache]) {
                 context.budget.release(table.bytes);

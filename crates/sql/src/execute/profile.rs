@@ -43,9 +43,13 @@ impl Profile {
 pub(super) fn run(node: &Node, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
     let clock = context.profile.as_ref().and_then(|profile| profile.clock);
     let now = || clock.map_or(0, |clock| (clock.stopwatch_ns)());
-    let (mut rows, mut first_row_ns, mut total_ns, mut resumed) = (0, None, 0, now());
+    let mut rows = 0;
+    let mut first_row_ns = None;
+    let mut total_ns = 0;
+    let mut resumed = now();
     let flow = node.run_operator(context, &mut |context| {
-        (rows, total_ns) = (rows + 1, total_ns + now() - resumed);
+        rows = rows + 1;
+        total_ns = total_ns + now() - resumed;
         first_row_ns.get_or_insert(total_ns);
         let flow = sink(context);
         resumed = now();

@@ -19,7 +19,9 @@ const ENTRY_BYTES: usize = 24;
 #[inline]
 fn hash(row: &[Datum]) -> u64 {
     let mut hasher = FxHasher::default();
-    row.iter().for_each(|datum| datum.hash(&mut hasher));
+    for datum in row.iter() {
+        datum.hash(&mut hasher);
+    }
     hasher.finish()
 }
 
@@ -61,7 +63,8 @@ impl RowSet {
     }
 
     fn push(&mut self, row: &[Datum]) -> (usize, usize) {
-        let (number, RowSet { width, cells, integers, others }) = (self.len(), self);
+        let number = self.len();
+        let RowSet { width, cells, integers, others } = self;
         cells.extend_from_slice(row);
         let hash_of = |other: &u32| hash(&cells[*other as usize * *width..][..*width]);
         match row {

@@ -227,7 +227,8 @@ impl Scan {
         }
         let partitions = self.partitions(context)?;
         if matches!(self.placement, Placement::PartialGroups) && partitions.len() > 1 {
-            let (mut reservation, mut flow) = (Reservation::default(), Flow::Continue);
+            let mut reservation = Reservation::default();
+            let mut flow = Flow::Continue;
             for row in self.merge_parts(partitions, &mut reservation, context)? {
                 context.spend(1)?;
                 if self.load_and_filter(context, filter, |load, slot| {
@@ -352,7 +353,8 @@ impl Scan {
             return self.look_up(&Datum::Null, partitions, context, visit);
         };
         let array = self.access.keys[list].0.value(context)?;
-        let (mut values, mut reservation) = (Vec::from_iter(array.elements()), Reservation::default());
+        let mut values = Vec::from_iter(array.elements());
+        let mut reservation = Reservation::default();
         context.reserve(&mut reservation, size_of_val(&values[..]))?;
         context.budget.sort(&mut values, |value| std::slice::from_ref(*value), <[Datum]>::cmp)?;
         values.dedup();
@@ -425,7 +427,8 @@ impl Scan {
         context: &mut Context<'_>,
         mut visit: impl FnMut(&mut Context<'_>, RowRef<'_>) -> Result<Flow>,
     ) -> Result<Flow> {
-        let (mut groups, mut numbers) = (self.summary.as_ref().map(PartialGroups::new), Vec::new());
+        let mut groups = self.summary.as_ref().map(PartialGroups::new);
+        let mut numbers = Vec::new();
         let mut consume = |rows: &mut Vec<RowRef<'_>>| {
             let count = rows.len();
             let subtotals = self.summary.as_ref().map_or(0, |summary| summary.subtotals.len());
@@ -518,14 +521,16 @@ impl Scan {
                     return Ok(Box::new(std::iter::empty()));
                 };
                 let [from, to] = bounds.each_ref().map(|bound| bound.as_ref().map(Vec::as_slice));
-                match store.has_disk_rows(self.table) {
-                    true => store.reader(self.table).index_range(index, from, to, Direction::Forward),
-                    false => Box::new(store.index_range(self.table, index, from, to).map(RowCow::Stored)),
+                if store.has_disk_rows(self.table) {
+                    store.reader(self.table).index_range(index, from, to, Direction::Forward)
+                } else {
+                    Box::new(store.index_range(self.table, index, from, to).map(RowCow::Stored))
                 }
             }
             (_, TableKind::Table(TableOrganization::History { time, .. })) => {
                 let [from, to] = bounds;
-                let (time, from) = (self.columns[*time], from.map_or(Datum::Null, |(value, _)| value));
+                let time = self.columns[*time];
+                let from = from.map_or(Datum::Null, |(value, _)| value);
                 let rows = store
                     .history_bytes(self.table, key)
                     .up_to(to.map_or(i64::MAX, |(value, _)| value.integer()));
@@ -546,7 +551,8 @@ impl Scan {
         let table = catalog.table(self.table);
         let TableKind::View(view) = &table.kind else { unreachable!("only views have partial groups") };
         let source = catalog.table(view.source);
-        let (groups, read) = (view.groups.len(), self.early.iter().chain(&self.late));
+        let groups = view.groups.len();
+        let read = self.early.iter().chain(&self.late);
         for aggregate in
             read.filter_map(|load| view.aggregates.get((load.slot - self.first).checked_sub(groups)?))
         {
@@ -560,7 +566,8 @@ impl Scan {
                 )));
             }
         }
-        let (mut keys, mut rows) = (RowSet::new(groups), Vec::<Vec<Datum>>::new());
+        let mut keys = RowSet::new(groups);
+        let mut rows = Vec::<Vec<Datum>>::new();
         self.find(partitions, context, &mut |context: &mut Context<'_>, stored: StoredRow<'_>| {
             let part: Vec<Datum> = self.columns.iter().map(|load| load.read(stored.row)).collect();
             part.iter().try_for_each(|datum| context.budget.track(datum))?;
@@ -611,7 +618,7 @@ fn visit_slices(
 fn visit_batches(mut rows: RowStream<'_>, consume: PageConsumer<'_>) -> ScanResult {
     const BATCH_ROWS: usize = 64;
     while let Some(first) = rows.next() {
-        let batch = Vec::from_iter([first].into_iter().chain(rows.by_ref().take(BATCH_ROWS - 1)));
+        let batch: Vec<_> = [first].into_iter().chain(rows.by_ref().take(BATCH_ROWS - 1)).collect();
         consume(&mut batch.iter().map(RowCow::row).collect())?;
     }
     Ok(())

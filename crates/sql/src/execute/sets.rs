@@ -59,7 +59,8 @@ impl HashTable {
             if key.iter().any(Datum::is_null) {
                 return Ok(Flow::Continue);
             }
-            let (row, start) = (table.next.len() as u32, table.cells.len());
+            let row = table.next.len() as u32;
+            let start = table.cells.len();
             let (number, bytes) = table.keys.insert(&key);
             match table.ends.get_mut(number) {
                 Some((_, last)) => table.next[std::mem::replace(last, row) as usize] = row,
@@ -109,7 +110,9 @@ pub(super) fn distinct(
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut seen, mut key, mut reservation) = (RowSet::new(keys.len()), Vec::new(), Reservation::default());
+    let mut seen = RowSet::new(keys.len());
+    let mut key = Vec::new();
+    let mut reservation = Reservation::default();
     let flow = input.run(context, &mut |context| {
         key.clear();
         context.compute(keys, &mut key)?;
@@ -129,7 +132,9 @@ pub(super) fn intersection(
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut seen, mut row, mut reservation) = (RowSet::new(slots.len()), Vec::new(), Reservation::default());
+    let mut seen = RowSet::new(slots.len());
+    let mut row = Vec::new();
+    let mut reservation = Reservation::default();
     let mut row_index = |context: &mut Context<'_>, counts: &mut Vec<u64>| {
         row.clear();
         context.save(slots, &mut row);
@@ -162,7 +167,8 @@ pub(super) fn recursion(
     context: &mut Context<'_>,
     sink: Sink<'_>,
 ) -> Result<Flow> {
-    let (mut seen, mut reservation) = (RowSet::new(slots.len()), Reservation::default());
+    let mut seen = RowSet::new(slots.len());
+    let mut reservation = Reservation::default();
     for node in std::iter::once(first).chain(std::iter::repeat_n(step, ROUNDS_MAX)) {
         let mut cells = Vec::new();
         let flow = node.run(context, &mut |context| {

@@ -54,7 +54,8 @@ impl Queue {
             let added = std::mem::replace(&mut self.newer_rows.end, rows.end)..rows.end;
             return input.add(added, &mut self.newer, context).map(drop);
         }
-        (self.newer, self.newer_rows) = (Accumulator::default(), rows.end..rows.end);
+        self.newer = Accumulator::default();
+        self.newer_rows = rows.end..rows.end;
         self.older.clear();
         context.release(&mut self.reservation);
         let mut bytes = 0;
@@ -90,7 +91,8 @@ impl SlidingAggregate {
         if let Some((_, value)) = self.previous.as_ref().filter(|(previous, _)| *previous == frame) {
             return Ok(value.clone());
         }
-        let (aggregate, mut state) = (input.aggregate, Accumulator::default());
+        let aggregate = input.aggregate;
+        let mut state = Accumulator::default();
         let only_grows = frame[0].start == 0 && frame[1..].iter().all(Range::is_empty);
         let state = if only_grows {
             self.queues[0].advance(frame[0].clone(), input, context)?;
@@ -117,6 +119,8 @@ impl SlidingAggregate {
     }
 
     pub(super) fn release(&mut self, context: &mut Context<'_>) {
-        self.queues.iter_mut().for_each(|queue| context.release(&mut queue.reservation));
+        for queue in self.queues.iter_mut() {
+            context.release(&mut queue.reservation);
+        }
     }
 }

@@ -73,7 +73,8 @@ pub(super) fn run(
     }
     let width = keys.len() + carried.len();
     let cells_max = range.end.saturating_add(range.end.max(SURPLUS_ROWS_MIN)).saturating_mul(width);
-    let (mut cells, mut reservation) = (Vec::new(), Reservation::default());
+    let mut cells = Vec::new();
+    let mut reservation = Reservation::default();
     // Offset of the last retained row after the buffer was trimmed. Only rows that sort before it can be in
     // the result.
     let mut last = None;
@@ -106,7 +107,8 @@ pub(super) fn run(
 /// Applies OFFSET and LIMIT without sorting. Reaching the limit stops the input, but is not reported to the
 /// parent node.
 fn limit(input: &Node, range: Range<usize>, context: &mut Context<'_>, sink: Sink<'_>) -> Result<Flow> {
-    let (mut rows, mut flow) = (0, Flow::Continue);
+    let mut rows = 0;
+    let mut flow = Flow::Continue;
     input.run(context, &mut |context| {
         rows += 1;
         if rows > range.start {

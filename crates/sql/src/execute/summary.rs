@@ -118,7 +118,9 @@ impl<'p> PartialGroups<'p> {
         for (subtotal, partials) in self.summary.subtotals.iter().zip(&mut self.partials) {
             partials.resize(self.first_row_lengths.len(), PartialAggregate::default());
             if partials.len() > PREFETCH_THRESHOLD {
-                self.row_groups.iter().for_each(|group| prefetch_line(&raw const partials[*group as usize]));
+                for group in self.row_groups.iter() {
+                    prefetch_line(&raw const partials[*group as usize]);
+                }
             }
             accumulate(subtotal, rows, (&self.row_groups, &mut self.column), partials);
         }
@@ -132,7 +134,8 @@ impl<'p> PartialGroups<'p> {
                 self.column.clear();
                 self.column.extend(rows.iter().map(|row| {
                     let Some(string) = row.tail_value(ordinal as usize) else { return 0 };
-                    let (known, next) = (self.strings.get(string).copied(), self.strings.len() as u32 + 1);
+                    let known = self.strings.get(string).copied();
+                    let next = self.strings.len() as u32 + 1;
                     i64::from(known.unwrap_or_else(|| *self.strings.entry(string.into()).or_insert(next)))
                 }));
             } else {
@@ -210,7 +213,9 @@ impl<'p> PartialGroups<'p> {
 /// Replaces each timestamp with the index of its period. NULL gets an index below all valid ones. The period
 /// length is a constant so that the division compiles to a multiplication.
 fn to_period_indexes<const LENGTH_US: i64>(times: &mut [i64]) {
-    times.iter_mut().for_each(|time| *time = time.div_euclid(LENGTH_US) - i64::from(*time == i64::MIN));
+    for time in times.iter_mut() {
+        *time = time.div_euclid(LENGTH_US) - i64::from(*time == i64::MIN);
+    }
 }
 
 /// Adds each row to the partial aggregate of its group.
@@ -225,7 +230,8 @@ fn accumulate(
     };
     let null = read_column(load, rows, column);
     for (group, number) in row_groups.iter().zip(&*column).filter(|(_, number)| **number != null) {
-        let (partial, number) = (&mut partials[*group as usize], i128::from(*number));
+        let partial = &mut partials[*group as usize];
+        let number = i128::from(*number);
         partial.number = match subtotal.kind {
             AggregateKind::Min if partial.count > 0 => partial.number.min(number),
             AggregateKind::Max if partial.count > 0 => partial.number.max(number),

@@ -24,7 +24,8 @@ impl ViewScan {
         let Partitions::Snapshots(partitions) = context.partitions else {
             return Err(SqlError::unsupported("reading a system view in a transaction"));
         };
-        let (mut from, mut to) = (Vec::new(), Vec::new());
+        let mut from = Vec::new();
+        let mut to = Vec::new();
         context.compute(&self.from, &mut from)?;
         context.compute(&self.to, &mut to)?;
         let time = |bound: &Datum| matches!(bound, Datum::Timestamp(_)).then(|| bound.integer());
@@ -37,7 +38,8 @@ impl ViewScan {
             (column, Some(Datum::Array(all))) => all.iter().map(|value| column.zip(Some(value))).collect(),
             (column, value) => BTreeSet::from([column.zip(value.as_ref())]),
         };
-        let (columns, mut flow) = (self.view.definition().columns, Flow::Continue);
+        let columns = self.view.definition().columns;
+        let mut flow = Flow::Continue;
         for key in keys {
             context.spend(ROW_COST * partitions.len())?;
             let key = key.map(|(column, value)| (columns[column].0, value));

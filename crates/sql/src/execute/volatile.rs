@@ -57,7 +57,8 @@ fn sleep(seconds: f64, context: &mut Context<'_>) -> Result<()> {
         let message = "PG_SLEEP would block other transactions here; use it only in an ad hoc SELECT";
         return Err(SqlError::new(ErrorKind::Limit, message));
     };
-    let (start, mut remaining) = (stopwatch_ns(), seconds);
+    let start = stopwatch_ns();
+    let mut remaining = seconds;
     while remaining > 0.0 {
         sleep(remaining.min(SLEEP_SECONDS_MAX));
         context.budget.report()?;

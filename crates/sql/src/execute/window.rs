@@ -63,15 +63,19 @@ impl Window {
             WindowFunction::Aggregate(aggregate) => 1 + aggregate.width(),
             _ => self.arguments.len(),
         };
-        let (start_of_carried, mut reservation) = (self.order.len() + arguments, Reservation::default());
+        let start_of_carried = self.order.len() + arguments;
+        let mut reservation = Reservation::default();
         let width = start_of_carried + carried.len();
-        let (mut keys, mut key, mut cells) = (RowSet::new(self.partition.len()), Vec::new(), Vec::new());
+        let mut keys = RowSet::new(self.partition.len());
+        let mut key = Vec::new();
+        let mut cells = Vec::new();
         // Pairs of partition index and row index.
         let mut numbers: Vec<(u32, u32)> = Vec::new();
         input.run(context, &mut |context| {
             key.clear();
             context.compute(&self.partition, &mut key)?;
-            let ((partition, bytes), start) = (keys.insert(&key), cells.len());
+            let (partition, bytes) = keys.insert(&key);
+            let start = cells.len();
             numbers.push((partition as u32, numbers.len() as u32));
             context.compute(self.order.iter().map(|key| &key.expr).chain(&self.arguments), &mut cells)?;
             if let WindowFunction::Aggregate(aggregate) = &self.function {
@@ -144,7 +148,9 @@ impl<'p> Partition<'p> {
 
     /// Evaluates the function for row `at`. Must be called for each row in order.
     fn value(&mut self, at: usize, context: &mut Context<'_>) -> Result<Datum> {
-        let (window, count, peers) = (self.window, self.rows.len(), self.peers());
+        let window = self.window;
+        let count = self.rows.len();
+        let peers = self.peers();
         let arguments = &self.arguments(at)[..window.arguments.len()];
         let distance = arguments.get(1).map_or(1, Datum::integer) as isize;
         let row = match &window.function {
@@ -180,7 +186,8 @@ impl<'p> Partition<'p> {
 
     fn frame(&mut self, at: usize) -> Result<Frame> {
         self.bounds = [self.bound(at, 0)?, self.bound(at, 1)?];
-        let (start, end) = (self.bounds[0], self.bounds[1].max(self.bounds[0]));
+        let start = self.bounds[0];
+        let end = self.bounds[1].max(self.bounds[0]);
         let (excluded, retained) = match self.window.frame.exclusion {
             Exclusion::NoOthers => (end..end, 0..0),
             Exclusion::CurrentRow => (at..at + 1, 0..0),
@@ -193,8 +200,9 @@ impl<'p> Partition<'p> {
 
     /// Returns the start of the frame for `side` 0, and its exclusive end for `side` 1.
     fn bound(&self, at: usize, side: usize) -> Result<usize> {
-        let (Window { frame, order, .. }, count, offset) =
-            (self.window, self.rows.len(), &self.offsets[side]);
+        let Window { frame, order, .. } = self.window;
+        let count = self.rows.len();
+        let offset = &self.offsets[side];
         let is_before = matches!(frame.bounds[side], FrameBound::Preceding(_));
         let moved = |from: usize, last: usize| {
             let distance = offset.integer() as isize;
@@ -254,7 +262,8 @@ fn shifted(key: &Datum, offset: &Datum, subtracts: bool, zone: Option<&TimeZone>
 fn tile(at: usize, count: usize, tiles: i64) -> Result<Datum> {
     let tiles = usize::try_from(tiles).ok().filter(|tiles| *tiles > 0);
     let tiles = tiles.ok_or_else(|| SqlError::value("argument of NTILE must be greater than zero"))?;
-    let (size, larger) = (count / tiles, count % tiles);
+    let size = count / tiles;
+    let larger = count % tiles;
     let tile = if at < larger * (size + 1) { at / (size + 1) } else { (at - larger) / size };
     Ok(Datum::Integer(tile as i64 + 1))
 }

@@ -117,7 +117,7 @@ impl Optimizer<'_> {
         let [(stored, keys), (wanted, probes)] = [0, 1].map(|side| {
             let slots = vec![*self.slots, *self.slots + 1];
             *self.slots += slots.len();
-            let columns = Vec::from_iter(slots.iter().copied().map(Expr::Slot));
+            let columns: Vec<_> = slots.iter().copied().map(Expr::Slot).collect();
             let rows = numbered().map(|(pair, number)| vec![number, pair[side].clone()]).collect();
             (Node::Values { rows, slots }, columns)
         });

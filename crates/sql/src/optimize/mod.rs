@@ -165,7 +165,10 @@ impl Optimizer<'_> {
     /// Materializes `node` in a hash table, keyed by the equijoin conditions.
     fn materialize(&mut self, node: Node, conditions: Vec<Expr>) -> Node {
         let own = node.written();
-        let (mut before, mut after, mut keys, mut probes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut before = Vec::new();
+        let mut after = Vec::new();
+        let mut keys = Vec::new();
+        let mut probes = Vec::new();
         for condition in conditions {
             match self.join_key(&condition, &own) {
                 Some((key, probe)) => {
@@ -267,7 +270,8 @@ impl Optimizer<'_> {
 
     /// Derives `a = 7` from `a = b AND b = 7`, which may enable partition pruning or an index lookup.
     fn propagate_constants(&self, conditions: &mut Vec<Expr>) {
-        let (mut constants, mut pairs) = (Vec::new(), Vec::new());
+        let mut constants = Vec::new();
+        let mut pairs = Vec::new();
         for condition in conditions.iter() {
             let Expr::Compare(CompareOp::Equal, sides) = condition else { continue };
             for (left, right) in [(&sides[0], &sides[1]), (&sides[1], &sides[0])] {
@@ -281,7 +285,8 @@ impl Optimizer<'_> {
                 }
             }
         }
-        let (mut next, mut known): (_, Slots) = (0, constants.iter().map(|(slot, _)| *slot).collect());
+        let mut next = 0;
+        let mut known: Slots = constants.iter().map(|(slot, _)| *slot).collect();
         while let Some((slot, constant)) = constants.get(next).cloned() {
             for (_, other) in pairs.iter().filter(|(one, _)| *one == slot) {
                 if known.insert(*other) {
@@ -296,7 +301,8 @@ impl Optimizer<'_> {
     /// Attaches `conditions` to a scan and uses them to select its partition and access path.
     pub(crate) fn plan_scan(&self, scan: &mut Scan, conditions: Vec<Expr>) {
         if let Some(view) = view_access(scan, &conditions) {
-            (scan.view, scan.conditions) = (Some(Box::new(view)), conditions);
+            scan.view = Some(Box::new(view));
+            scan.conditions = conditions;
             return;
         }
         let table = self.catalog.table(scan.table);
@@ -337,7 +343,8 @@ impl Optimizer<'_> {
 fn view_access(scan: &Scan, conditions: &[Expr]) -> Option<ViewScan> {
     use CompareOp::{Equal, Greater, GreaterOrEqual, Less, LessOrEqual};
     let view = scan.view.as_ref()?.view.clone();
-    let (definition, restrictions) = (view.definition(), restrictions(scan, conditions));
+    let definition = view.definition();
+    let restrictions = restrictions(scan, conditions);
     let name = |found: &Restriction<'_>| definition.columns[found.column].0;
     let key = restrictions
         .iter()
@@ -470,8 +477,8 @@ fn mirrored(op: CompareOp) -> CompareOp {
 
 /// Returns the table's access paths with their key columns.
 fn paths(table: &TableDef) -> Vec<(Path, Vec<usize>)> {
-    let mut paths =
-        Vec::from_iter(table.primary_key.iter().map(|key| (Path::PrimaryKey, key.columns.clone())));
+    let mut paths: Vec<_> =
+        table.primary_key.iter().map(|key| (Path::PrimaryKey, key.columns.clone())).collect();
     let history = match &table.kind {
         TableKind::View(view) => return vec![(Path::Group, (0..view.groups.len()).collect())],
         TableKind::Table(TableOrganization::History { key, time }) => vec![*key, *time],
@@ -493,7 +500,8 @@ fn access_by(
     table: &TableDef,
     restrictions: &[Restriction<'_>],
 ) -> Option<(Access, Vec<usize>)> {
-    let (mut access, mut satisfied) = (Access { path, ..Access::FULL_SCAN }, Vec::new());
+    let mut access = Access { path, ..Access::FULL_SCAN };
+    let mut satisfied = Vec::new();
     let find = |column: usize, ops: &[Option<CompareOp>]| {
         let found = restrictions.iter().find(|found| found.column == column && ops.contains(&found.op))?;
         Some((found.condition, (found.other.clone().into_owned(), table.columns[column].column_type)))

@@ -16,7 +16,9 @@ impl Optimizer<'_> {
     /// Adds a [`Summary`] to each eligible full scan below a GROUP BY. The plan must already be pruned.
     pub(crate) fn summarize(&mut self, node: &mut Node) {
         if !self.has_indexes {
-            node.inputs_mut().into_iter().for_each(|input| self.summarize(input));
+            for input in node.inputs_mut() {
+                self.summarize(input);
+            }
             self.summarize_group(node);
         }
     }
@@ -62,7 +64,8 @@ impl Optimizer<'_> {
         *self.caches += aggregates.len();
         for ((_, aggregate), subtotal) in aggregates.iter_mut().zip(&subtotals) {
             if subtotal.is_some() {
-                (aggregate.subtotal, aggregate.arguments) = (*subtotal, Vec::new());
+                aggregate.subtotal = *subtotal;
+                aggregate.arguments = Vec::new();
             }
         }
         let scan = leading_scan(input)?;

@@ -68,7 +68,8 @@ impl<'a> Planner<'a> {
         };
         // Taking the lists out of the scope forbids nesting. An aggregate cannot contain an aggregate or a
         // window function, and window functions cannot contain each other.
-        let (windows, functions) = (self.scope().windows.take(), self.scope().table_functions.take());
+        let windows = self.scope().windows.take();
+        let functions = self.scope().table_functions.take();
         let (slot, result) = if let Some(over) = &call.over {
             let mut windows = windows.ok_or_else(misplaced)?;
             let (window, result) = self.window(name, call, list, over)?;
@@ -95,7 +96,8 @@ impl<'a> Planner<'a> {
                     known.push((self.slot(), aggregate));
                     known[known.len() - 1].0
                 });
-            (self.scope().aggregates, self.scope().windows) = (Some(known), windows);
+            self.scope().aggregates = Some(known);
+            self.scope().windows = windows;
             (slot, result)
         };
         self.scope().table_functions = functions;

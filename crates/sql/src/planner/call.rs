@@ -109,14 +109,16 @@ impl<'a> Planner<'a> {
                 Ok(Typed { is_integral, ..Typed::new(Expr::Coalesce(all), sql_type) })
             }
             ("nullif", 2) => {
-                let (other, value) = (arguments.remove(1), arguments.remove(0));
+                let other = arguments.remove(1);
+                let value = arguments.remove(0);
                 let value_copy = self.copy(&value)?;
                 let is_equal = Expr::Compare(CompareOp::Equal, self.comparison_operands(value_copy, other)?);
                 self.build_case(vec![is_equal], vec![Typed::literal(Datum::Null), value])
             }
             ("decode", 3..) => self.decode(arguments),
             ("greatest" | "least", 1..) => {
-                let ((all, sql_type), is_greatest) = (self.unify(arguments, "compare")?, name == "greatest");
+                let (all, sql_type) = self.unify(arguments, "compare")?;
+                let is_greatest = name == "greatest";
                 let extreme = Function::metered(name, "any... => any", move |all, _| {
                     let values = all.iter().filter(|datum| !datum.is_null());
                     Ok(if is_greatest { values.rev().max() } else { values.min() }
@@ -142,8 +144,9 @@ impl<'a> Planner<'a> {
     /// Plans `DECODE(value, search, result, … [, default])`, in which NULL matches NULL.
     fn decode(&mut self, arguments: Vec<Typed>) -> Result<Typed> {
         let mut arguments = arguments.into_iter();
-        let (value, mut conditions, mut results) =
-            (arguments.next().expect("DECODE has at least three arguments"), Vec::new(), Vec::new());
+        let value = arguments.next().expect("DECODE has at least three arguments");
+        let mut conditions = Vec::new();
+        let mut results = Vec::new();
         while let Some(search) = arguments.next() {
             match arguments.next() {
                 Some(result) => {
@@ -240,7 +243,7 @@ impl<'a> Planner<'a> {
 
     /// Resolves a call under VoltDB conventions, where VoltDB's overloads take precedence over the library's.
     fn voltdb_function(&self, name: &str, arguments: &[Typed]) -> Result<Function> {
-        let types = Vec::from_iter(arguments.iter().map(|argument| argument.sql_type));
+        let types: Vec<_> = arguments.iter().map(|argument| argument.sql_type).collect();
         let has_overloads = !self.candidates(name).is_empty();
         if has_overloads && let Ok(function) = self.overload(name, arguments) {
             return Ok(function);
@@ -292,7 +295,8 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn invoke(&mut self, function: Function, arguments: Vec<Typed>) -> Result<Typed> {
-        let (mut exprs, mut first) = (Vec::new(), SqlType::Unknown);
+        let mut exprs = Vec::new();
+        let mut first = SqlType::Unknown;
         for (position, argument) in arguments.into_iter().enumerate() {
             let to = match (function.parameter(position), argument.sql_type) {
                 (Pattern::Unit, _) => {

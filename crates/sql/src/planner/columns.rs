@@ -23,9 +23,11 @@ impl Planner<'_> {
 
     /// Assigns a slot to each column of a table. Also returns the fields of those that are not hidden.
     pub(super) fn table_columns(&mut self, table: &TableDef) -> (Vec<Load>, Vec<Field>) {
-        let (mut loads, mut fields) = (Vec::new(), Vec::new());
+        let mut loads = Vec::new();
+        let mut fields = Vec::new();
         for (column, &location) in table.columns.iter().zip(&table.layout.slots) {
-            let (slot, storage) = (self.slot(), column.column_type);
+            let slot = self.slot();
+            let storage = column.column_type;
             // With VoltDB's conventions, JSON is an ordinary string.
             let refinement =
                 column.refinement.filter(|_| self.is_postgresql() || !column.declared_type().is_json());
@@ -42,8 +44,10 @@ impl Planner<'_> {
 
     /// Plans reading a table. The aggregates of a materialized view get the types that a query would give.
     pub(super) fn stored_relation(&mut self, id: TableId) -> Result<Relation> {
-        let ((scan, fields), catalog) = (self.scan(id), self.context.catalog);
-        let (relation, table) = (Relation { node: Node::Scan(Box::new(scan)), fields }, catalog.table(id));
+        let (scan, fields) = self.scan(id);
+        let catalog = self.context.catalog;
+        let relation = Relation { node: Node::Scan(Box::new(scan)), fields };
+        let table = catalog.table(id);
         if !self.is_postgresql() || !table.is_view() {
             return Ok(relation);
         }
@@ -86,7 +90,9 @@ impl Planner<'_> {
             let Some((to, modifier)) = target(position, field) else { continue };
             let expr = self.assign_cast(field.typed(), to, modifier)?;
             field.is_integral |= field.sql_type.is_integer();
-            (field.slot, field.sql_type, field.declared) = (self.slot(), to, None);
+            field.slot = self.slot();
+            field.sql_type = to;
+            field.declared = None;
             computed.push((field.slot, expr));
         }
         Ok(Relation { node: node.project(computed), fields })

@@ -108,7 +108,9 @@ impl<'a> Planner<'a> {
             }
             JoinConstraint::On(_) | JoinConstraint::None => Vec::new(),
         };
-        let (mut fields, mut conditions, mut computed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut fields = Vec::new();
+        let mut conditions = Vec::new();
+        let mut computed = Vec::new();
         for name in &shared {
             let [left_field, right_field] =
                 [replace_field(&mut left.fields, name)?, replace_field(&mut right.fields, name)?];
@@ -288,12 +290,15 @@ impl<'a> Planner<'a> {
                 return Err(SqlError::unsupported("WITH ORDINALITY on a scalar function"));
             }
             None => {
-                let (value, slot) = (self.apply(&name, arguments)?, self.slot());
+                let value = self.apply(&name, arguments)?;
+                let slot = self.slot();
                 let fields = vec![Field::new(self.fold_case(&name), slot, value.sql_type)];
                 Relation { node: Node::Values { rows: vec![vec![value.expr]], slots: vec![slot] }, fields }
             }
         };
-        relation.fields.iter_mut().for_each(|field| field.table = name.clone());
+        for field in relation.fields.iter_mut() {
+            field.table = name.clone();
+        }
         if let ([field], true) = (&mut relation.fields[..], self.is_postgresql()) {
             field.whole_row = WholeRow::Scalar;
         }
@@ -308,7 +313,8 @@ impl<'a> Planner<'a> {
     /// Plans `UNNEST(a, b, …)`, which has one column per array.
     fn unnest_all(&mut self, arrays: &[super::Typed], with_ordinality: bool) -> Result<Option<Relation>> {
         self.count_joins(arrays.len())?;
-        let (mut functions, mut fields) = (Vec::new(), Vec::new());
+        let mut functions = Vec::new();
+        let mut fields = Vec::new();
         for (array, number) in arrays.iter().zip(1..) {
             let is_numbered = with_ordinality && number == arrays.len();
             let Some(column) = self.table_function("unnest", &mut vec![array.clone()], is_numbered)? else {
@@ -322,7 +328,8 @@ impl<'a> Planner<'a> {
 
     /// Resolves a table name, searching CTEs first, then user tables and views, then the extension's tables.
     fn table(&mut self, name: &ast::ObjectName) -> Result<Relation> {
-        let ((schema, last), catalog) = (split_name(name)?, self.context.catalog);
+        let (schema, last) = split_name(name)?;
+        let catalog = self.context.catalog;
         if schema.is_none()
             && let Some(relation) = self.named_query(last)?
         {
@@ -356,7 +363,9 @@ impl<'a> Planner<'a> {
                 }
             }
         };
-        relation.fields.iter_mut().for_each(|field| field.table = self.fold_case(&last.value));
+        for field in relation.fields.iter_mut() {
+            field.table = self.fold_case(&last.value);
+        }
         Ok(relation)
     }
 
@@ -364,10 +373,15 @@ impl<'a> Planner<'a> {
         let mut views = self.context.system_views.iter();
         let view = views.find(|view| view.definition().name.eq_ignore_ascii_case(name))?.clone();
         let (stored, _) = self.scan(self.context.catalog.find(view.definition().table)?);
-        let fields = Vec::from_iter(view.definition().columns.iter().map(|(column, sql_type)| Field {
-            table: self.fold_case(name),
-            ..Field::new(self.fold_case(column), self.slot(), *sql_type)
-        }));
+        let fields: Vec<_> = view
+            .definition()
+            .columns
+            .iter()
+            .map(|(column, sql_type)| Field {
+                table: self.fold_case(name),
+                ..Field::new(self.fold_case(column), self.slot(), *sql_type)
+            })
+            .collect();
         let scan = Scan {
             first: fields[0].slot,
             columns: fields.iter().map(|field| Load { slot: field.slot, ..stored.columns[0] }).collect(),
@@ -399,7 +413,8 @@ impl<'a> Planner<'a> {
 
     /// Looks up a user table. System tables are not accessible from SQL.
     pub(super) fn find_table(&self, name: &ast::ObjectName) -> Result<TableId> {
-        let ((schema, last), catalog) = (split_name(name)?, self.context.catalog);
+        let (schema, last) = split_name(name)?;
+        let catalog = self.context.catalog;
         let is_public = schema.is_none_or(|schema| schema.value.eq_ignore_ascii_case("public"));
         catalog
             .find(&last.value)
@@ -425,7 +440,8 @@ impl<'a> Planner<'a> {
     /// Returns a full scan of a table, and the fields for its non-hidden columns.
     pub(super) fn scan(&mut self, id: TableId) -> (Scan, Vec<Field>) {
         let catalog = self.context.catalog;
-        let (table, first) = (catalog.table(id), self.state.frame.slots);
+        let table = catalog.table(id);
+        let first = self.state.frame.slots;
         let (columns, fields) = self.table_columns(table);
         let placement = match table.partition_column {
             _ if catalog.is_replicated(id) => Placement::Replicated,
@@ -479,7 +495,8 @@ impl<'a> Planner<'a> {
         self.state = planner.state;
         let mut relation = relation.map_err(in_view)?;
         if !view.columns.is_empty() && view.columns.len() != relation.fields.len() {
-            let (named, selected) = (view.columns.len(), relation.fields.len());
+            let named = view.columns.len();
+            let selected = relation.fields.len();
             return Err(in_view(SqlError::syntax(format!(
                 "{named} column names are specified, but the query returns {selected} columns"
             ))));

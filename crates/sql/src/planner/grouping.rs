@@ -43,7 +43,8 @@ impl<'a> Planner<'a> {
         };
         let Some(first) = items.first() else { return Ok(GroupBy::default()) };
         let is_distinct = construct(first).is_some_and(|(name, _)| name == DISTINCT_SETS);
-        let (mut keys, mut sets) = (Vec::new(), vec![Set::new()]);
+        let mut keys = Vec::new();
+        let mut sets = vec![Set::new()];
         for item in &items[usize::from(is_distinct)..] {
             let factor = self.grouping_sets(item, &mut keys)?;
             sets = self.product(sets, &factor)?;
@@ -123,8 +124,8 @@ impl<'a> Planner<'a> {
     /// Adds a grouping node if the query aggregates, and rewrites the clauses to read that node's output.
     pub(super) fn group(&mut self, mut node: Node, clauses: &mut Clauses) -> Result<Node> {
         let aggregates = self.scope().aggregates.take().unwrap_or_default();
-        let (mut group_by, calls) =
-            (std::mem::take(&mut clauses.group_by), std::mem::take(&mut self.scope().groupings));
+        let mut group_by = std::mem::take(&mut clauses.group_by);
+        let calls = std::mem::take(&mut self.scope().groupings);
         if aggregates.is_empty() && calls.is_empty() && group_by.sets.is_empty() && clauses.having.is_empty()
         {
             return Ok(node);
@@ -138,7 +139,8 @@ impl<'a> Planner<'a> {
                 "aggregate and window functions are not allowed in GROUP BY or inside an aggregate",
             ));
         }
-        let (mut ungrouped, mut keys) = (node.written(), Vec::new());
+        let mut ungrouped = node.written();
+        let mut keys = Vec::new();
         for key in &group_by.keys {
             // A plain column keeps its slot, because subqueries and conditions already refer to it.
             keys.push(match key {
@@ -148,7 +150,8 @@ impl<'a> Planner<'a> {
         }
         let dependent =
             if self.is_postgresql() { self.dependent_columns(&node, &group_by) } else { Slots::new() };
-        let (budget, Scope { fields, windows, .. }) = (self.state.budget.clone(), self.scope());
+        let budget = self.state.budget.clone();
+        let Scope { fields, windows, .. } = self.scope();
         for expr in
             clauses.expressions_mut().chain(windows.iter_mut().flatten().flat_map(Window::expressions_mut))
         {
@@ -245,7 +248,8 @@ fn construct(item: &ast::Expr) -> Option<(&'static str, &[ast::FunctionArg])> {
     let ast::FunctionArguments::List(list) = &call.args else { return None };
     let is_plain =
         list.clauses.is_empty() && list.duplicate_treatment.is_none() && call.within_group.is_empty();
-    let (name, known) = (call.name.to_string(), ["rollup", "cube", GROUPING_SETS, DISTINCT_SETS]);
+    let name = call.name.to_string();
+    let known = ["rollup", "cube", GROUPING_SETS, DISTINCT_SETS];
     Some((known.into_iter().find(|known| is_plain && name.eq_ignore_ascii_case(known))?, &list.args))
 }
 

@@ -128,7 +128,9 @@ pub struct Parameter {
 /// Fails if a statement is invalid, is unsupported or exceeds a limit, or if the number of parameter values
 /// is wrong.
 pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
-    let (mut parameters, mut statements, mut size) = (declared_parameters(script, context)?, Vec::new(), 0);
+    let mut parameters = declared_parameters(script, context)?;
+    let mut statements = Vec::new();
+    let mut size = 0;
     for syntax in &script.statements {
         let frame = Frame { slots: parameters.len(), caches: 0 };
         let mut planner = Planner::new(
@@ -140,16 +142,20 @@ pub fn plan(script: &Script, context: &PlanContext<'_>) -> Result<Plans> {
                 .with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
                 .map_err(|error| error.at(syntax.span))?,
         );
-        (parameters, size) = (planner.state.parameters, planner.state.size);
+        parameters = planner.state.parameters;
+        size = planner.state.size;
     }
-    parameters.iter_mut().for_each(|parameter| parameter.sql_type = resolve_unknown(parameter.sql_type));
+    for parameter in parameters.iter_mut() {
+        parameter.sql_type = resolve_unknown(parameter.sql_type);
+    }
     Ok(Plans { statements, parameters })
 }
 
 /// Returns the script's parameters with the types that the caller has specified.
 fn declared_parameters(script: &Script, context: &PlanContext<'_>) -> Result<Vec<Parameter>> {
     if let Some(values) = context.values.filter(|values| values.len() != script.parameters) {
-        let (expected, given) = (script.parameters, values.len());
+        let expected = script.parameters;
+        let given = values.len();
         return Err(SqlError::syntax(format!(
             "wrong number of parameters: expected {expected}, got {given}"
         )));
@@ -379,7 +385,8 @@ impl<'a> Planner<'a> {
                 self.context.extension.and_then(|extension| extension.output(field.sql_type))
             {
                 let converted = self.invoke(function, vec![field.typed()])?;
-                (field.slot, field.sql_type) = (self.slot(), converted.sql_type);
+                field.slot = self.slot();
+                field.sql_type = converted.sql_type;
                 computed.push((field.slot, converted.expr));
             }
         }
@@ -387,8 +394,8 @@ impl<'a> Planner<'a> {
     }
 
     fn optimizer(&mut self) -> Optimizer<'_> {
-        let (PlanContext { catalog, has_indexes, time_zone, .. }, State { parameters, frame, .. }) =
-            (*self.context, &mut self.state);
+        let PlanContext { catalog, has_indexes, time_zone, .. } = *self.context;
+        let State { parameters, frame, .. } = &mut self.state;
         Optimizer {
             catalog,
             time_zone,

@@ -53,8 +53,8 @@ impl<'a> Planner<'a> {
     fn value_expr(&mut self, expr: &'a E) -> Result<Typed> {
         match expr {
             E::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr } => {
-                let (sign, operand) =
-                    (if *op == ast::UnaryOperator::Minus { -1 } else { 1 }, self.expr(expr)?);
+                let sign = if *op == ast::UnaryOperator::Minus { -1 } else { 1 };
+                let operand = self.expr(expr)?;
                 // Negate a non-literal FLOAT as `0 - x`, which never produces negative zero. Materialized
                 // views behave the same way.
                 if sign < 0 && operand.sql_type == SqlType::Float && !matches!(**expr, E::Value(_)) {
@@ -115,10 +115,12 @@ impl<'a> Planner<'a> {
             }));
         }
         if let (E::Tuple(left), E::Tuple(right), Ok(op)) = (&**left, &**right, comparison(op)) {
-            let (left, right) = (self.exprs(left)?, self.exprs(right)?);
+            let left = self.exprs(left)?;
+            let right = self.exprs(right)?;
             return self.compare_rows(op, left, right).map(Typed::boolean);
         }
-        let (left_value, right_value) = (self.expr(left)?, self.expr(right)?);
+        let left_value = self.expr(left)?;
+        let right_value = self.expr(right)?;
         self.binary_by_symbol(&symbol_of(op), left_value, right_value)
             .map_err(|error| error.at(start_of(right)))
     }
@@ -127,7 +129,8 @@ impl<'a> Planner<'a> {
         if let Some(op) = comparison_of(symbol) {
             return Ok(Typed::boolean(Expr::Compare(op, self.comparison_operands(left, right)?)));
         }
-        let (plain, is_negated) = (symbol.trim_start_matches('!'), symbol.starts_with('!'));
+        let plain = symbol.trim_start_matches('!');
+        let is_negated = symbol.starts_with('!');
         let name = match plain {
             _ if let Some(op) = arithmetic_op(plain) => return self.arithmetic(op, left, right),
             "~" | "~*" => {
@@ -252,7 +255,9 @@ impl<'a> Planner<'a> {
     }
 
     pub(super) fn between(&mut self, value: &'a E, low: &'a E, high: &'a E) -> Result<Expr> {
-        let (value, low, high) = (self.expr(value)?, self.expr(low)?, self.expr(high)?);
+        let value = self.expr(value)?;
+        let low = self.expr(low)?;
+        let high = self.expr(high)?;
         let value_copy = self.copy(&value)?;
         let from = Expr::Compare(CompareOp::GreaterOrEqual, self.comparison_operands(value, low)?);
         Ok(Expr::And(vec![
@@ -265,7 +270,8 @@ impl<'a> Planner<'a> {
         if let E::Tuple(values) = value {
             let equal = |row: &'a E| {
                 let E::Tuple(row) = row else { return Err(SqlError::syntax("expected a list of rows")) };
-                let (left, right) = (self.exprs(values)?, self.exprs(row)?);
+                let left = self.exprs(values)?;
+                let right = self.exprs(row)?;
                 self.compare_rows(CompareOp::Equal, left, right)
             };
             return list.iter().map(equal).collect::<Result<_>>().map(Expr::Or);
@@ -300,12 +306,14 @@ impl<'a> Planner<'a> {
 
     fn in_subquery(&mut self, value: &'a E, query: &'a ast::Query) -> Result<Expr> {
         let E::Tuple(values) = value else {
-            let (value, (node, column)) = (self.expr(value)?, self.column_query(query)?);
+            let value = self.expr(value)?;
+            let (node, column) = self.column_query(query)?;
             let [value, column] = *self.comparison_operands(value, column)?;
             return Ok(Expr::InSubquery(Box::new(value), self.subquery(node, Some(column))?));
         };
         // The result is true if any row is equal, NULL if any comparison is unknown, and false otherwise.
-        let (values, relation) = (self.exprs(values)?, self.query(query)?);
+        let values = self.exprs(values)?;
+        let relation = self.query(query)?;
         if values.iter().any(|value| value.expr.is_volatile()) {
             return Err(SqlError::unsupported("a volatile function in a row before IN (SELECT …)"));
         }
@@ -364,11 +372,13 @@ impl<'a> Planner<'a> {
             }
             other => other,
         };
-        let (mut conditions, mut values) = (Vec::new(), Vec::new());
+        let mut conditions = Vec::new();
+        let mut values = Vec::new();
         for ast::CaseWhen { condition, result } in branches {
             conditions.push(match &operand {
                 Some(operand) => {
-                    let (left, right) = (self.copy(operand)?, self.expr(condition)?);
+                    let left = self.copy(operand)?;
+                    let right = self.expr(condition)?;
                     Expr::Compare(CompareOp::Equal, self.comparison_operands(left, right)?)
                 }
                 None => self.condition(condition)?,

@@ -59,10 +59,12 @@ impl<'s> ProcedureCall<'s> {
     pub fn plan(&self, parameters: &[CallParameter], context: &PlanContext<'_>) -> Result<CallPlan> {
         let (positions, arguments): (Vec<_>, Vec<_>) = self.arguments(parameters)?.into_iter().unzip();
         let placeholders = super::declared_parameters(self.script, context)?;
-        let (frame, budget) = (Frame { slots: placeholders.len(), caches: 0 }, self.script.budget.clone());
+        let frame = Frame { slots: placeholders.len(), caches: 0 };
+        let budget = self.script.budget.clone();
         let mut planner =
             Planner::new(context, State { parameters: placeholders, frame, budget, ..State::default() });
-        let (mut computed, mut columns) = (Vec::new(), Vec::new());
+        let mut computed = Vec::new();
+        let mut columns = Vec::new();
         for (position, argument) in positions.iter().zip(arguments) {
             let CallParameter { name, sql_type, .. } = &parameters[*position];
             let expr =
@@ -96,7 +98,8 @@ impl<'s> ProcedureCall<'s> {
             let names = Vec::from_iter(names.clone()).join(", ");
             SqlError::coded("42883", format!("procedure {}({names}): {problem}", self.name()))
         };
-        let (mut arguments, mut has_named) = (Vec::new(), false);
+        let mut arguments = Vec::new();
+        let mut has_named = false;
         let mut is_given = vec![false; parameters.len()];
         for argument in &list.args {
             let (position, expr) = match argument {
@@ -134,7 +137,8 @@ impl<'s> ProcedureCall<'s> {
 
 impl<'a> Planner<'a> {
     fn call_argument(&mut self, argument: &'a ast::Expr, to: SqlType) -> Result<Expr> {
-        let (argument, mut has_subquery) = (self.expr(argument)?, false);
+        let argument = self.expr(argument)?;
+        let mut has_subquery = false;
         argument.expr.visit(&mut |expr| has_subquery |= expr.subquery().is_some());
         if has_subquery {
             return Err(SqlError::unsupported("a subquery in CALL"));

@@ -43,7 +43,8 @@ impl OrderAndLimit<'_> {
     pub(super) fn sort(self, node: Node, keys: Vec<SortKey>) -> Node {
         if let Some(slot) = self.rank {
             let (arguments, partition, carried) = Default::default();
-            let (function, frame) = (WindowFunction::Rank, WindowFrame::default());
+            let function = WindowFunction::Rank;
+            let frame = WindowFrame::default();
             let window = Box::new(Window { slot, function, arguments, partition, order: keys, frame });
             let skipped = Expr::Coalesce(vec![self.offset.clone(), Expr::Literal(0.into())]);
             let rank = Expr::Arithmetic(ArithmeticOp::Subtract, Box::new([Expr::Slot(slot), skipped]));
@@ -208,7 +209,8 @@ impl<'a> Planner<'a> {
             SetExpr::Values(values) => planner.values(&values.rows),
             SetExpr::SetOperation { op, set_quantifier, left, right } => {
                 // Flatten a chain of unions into one node to avoid deep recursion.
-                let (mut first, mut operands) = (&**left, vec![&**right]);
+                let mut first = &**left;
+                let mut operands = vec![&**right];
                 while let SetExpr::SetOperation { op: SetOperator::Union, set_quantifier: next, left, right } = first
                     && (op, set_quantifier) == (&SetOperator::Union, next)
                 {
@@ -230,12 +232,15 @@ impl<'a> Planner<'a> {
             return Err(SqlError::syntax("VALUES lists must be non-empty and all have the same length"));
         }
         super::check_width(width)?;
-        let (mut rows, mut fields) = (vec![Vec::new(); syntax.len()], Vec::new());
+        let mut rows = vec![Vec::new(); syntax.len()];
+        let mut fields = Vec::new();
         for column in 0..width {
             let cells =
                 self.with_scope(Vec::new(), |planner| planner.exprs(syntax.iter().map(|row| &row[column])))?;
             let (cells, sql_type) = self.unify(cells, "combine")?;
-            rows.iter_mut().zip(cells).for_each(|(row, cell)| row.push(cell));
+            for (row, cell) in rows.iter_mut().zip(cells) {
+                row.push(cell);
+            }
             let name = format!("{}{}", if self.is_postgresql() { "column" } else { "C" }, column + 1);
             fields.push(Field::new(name, self.slot(), sql_type));
         }
@@ -276,7 +281,8 @@ impl<'a> Planner<'a> {
     /// Projects a relation onto the slots and types of `fields`.
     fn aligned(&mut self, relation: Relation, fields: &[Field]) -> Result<Node> {
         if relation.fields.len() != fields.len() {
-            let (one, other) = (fields.len(), relation.fields.len());
+            let one = fields.len();
+            let other = relation.fields.len();
             return Err(SqlError::syntax(format!(
                 "queries in a set operation must have the same number of columns, found {one} and {other}"
             )));
@@ -306,8 +312,11 @@ impl<'a> Planner<'a> {
             self.named_queries[position];
         let relation = if let Some((round, fields, is_read)) = work_table {
             *is_read = true;
-            let (round, mut fields) = (*round, fields.clone());
-            fields.iter_mut().for_each(|field| field.slot = self.slot());
+            let round = *round;
+            let mut fields = fields.clone();
+            for field in fields.iter_mut() {
+                field.slot = self.slot();
+            }
             Relation { node: Node::WorkTableScan { slots: slots_of(&fields), round }, fields }
         } else {
             // Temporarily hide the CTEs and scopes that were introduced after this CTE's definition.

@@ -85,8 +85,9 @@ impl<'a> Planner<'a> {
         order: &'a [ast::OrderByExpr],
     ) -> Result<Clauses> {
         let scope = self.scope();
-        (scope.aggregates, scope.windows, scope.table_functions) =
-            (Some(Vec::new()), Some(Vec::new()), Some(Vec::new()));
+        scope.aggregates = Some(Vec::new());
+        scope.windows = Some(Vec::new());
+        scope.table_functions = Some(Vec::new());
         scope.named_windows = &select.named_window;
         let mut columns = Vec::new();
         for item in &select.projection {
@@ -284,7 +285,9 @@ impl<'a> Planner<'a> {
         }
         let Clauses { columns, mut distinct, mut order, functions, .. } = clauses;
         node = join_table_functions(node, functions);
-        let (written, mut computed, mut fields) = (node.written(), Vec::new(), Vec::new());
+        let written = node.written();
+        let mut computed = Vec::new();
+        let mut fields = Vec::new();
         let mut selected = Slots::new();
         for (name, Typed { expr, sql_type, declared, is_integral, .. }) in columns {
             // Slots of an enclosing query must be copied, because an outer join may overwrite output slots

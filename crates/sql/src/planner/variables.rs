@@ -24,7 +24,8 @@ pub(crate) fn plan_embedded(
     }
     let parameters = variables.iter().map(|it| Parameter { sql_type: it.sql_type, column: None }).collect();
     let frame = Frame { slots: variables.len(), caches: 0 };
-    let (context, syntax) = (PlanContext { conventions, ..PlanContext::new(catalog) }, &script.statements[0]);
+    let context = PlanContext { conventions, ..PlanContext::new(catalog) };
+    let syntax = &script.statements[0];
     let state = State { parameters, frame, budget: budget.clone(), ..State::default() };
     let mut planner = Planner { variables, insert_types: targets.to_vec(), ..Planner::new(&context, state) };
     script.with_stack(|| planner.nested(0, |planner| planner.statement(syntax)))
@@ -36,7 +37,8 @@ impl Planner<'_> {
         if self.variables.is_empty() {
             return Ok(None);
         }
-        let (qualifier, folded) = (table.map(|table| self.name_of(table)).transpose()?, self.name_of(name)?);
+        let qualifier = table.map(|table| self.name_of(table)).transpose()?;
+        let folded = self.name_of(name)?;
         let is_match = |variable: &Variable| variable.qualifier == qualifier && variable.name == folded;
         let Some(slot) = self.variables.iter().position(is_match) else { return Ok(None) };
         if self.scopes.iter().any(|scope| !matches!(find_field(&scope.fields, table, name), Ok(None))) {

@@ -40,7 +40,8 @@ impl<'a> Planner<'a> {
         }
         loop {
             self.spend(8 * size_of_expr(&typed.expr))?;
-            let (mut seen, mut repeated) = (BTreeSet::new(), None);
+            let mut seen = BTreeSet::new();
+            let mut repeated = None;
             typed.expr.visit(&mut |expr| {
                 if repeated.is_none() && call_site(expr).is_some_and(|site| !seen.insert(site)) {
                     repeated = Some(expr.clone());
@@ -117,5 +118,7 @@ fn bind(expr: &mut Expr, site: Option<usize>, cache: usize) {
     if call_site(expr) == site {
         *expr = Expr::Volatile(Volatile::Bound, cache, Vec::new());
     }
-    expr.operands_mut().iter_mut().for_each(|operand| bind(operand, site, cache));
+    for operand in expr.operands_mut().iter_mut() {
+        bind(operand, site, cache);
+    }
 }

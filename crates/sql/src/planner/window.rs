@@ -148,7 +148,8 @@ impl<'a> Planner<'a> {
             }
             (ast::WindowFrameUnits::Range, _) => (FrameUnit::Range(None), Some(SqlType::Unknown)),
         };
-        let (start, end) = (&frame.start_bound, frame.end_bound.as_ref().unwrap_or(&CurrentRow));
+        let start = &frame.start_bound;
+        let end = frame.end_bound.as_ref().unwrap_or(&CurrentRow);
         let is_reversed =
             matches!((start, end), (CurrentRow | Following(_), Preceding(_)) | (Following(_), CurrentRow));
         if is_reversed && self.is_postgresql() {
@@ -190,7 +191,8 @@ impl<'a> Planner<'a> {
         let aggregates = self.scope().aggregates.take();
         let offset = self.expr(offset)?;
         self.scope().aggregates = aggregates;
-        let (from, slots) = (offset.sql_type, offset.expr.slots());
+        let from = offset.sql_type;
+        let slots = offset.expr.slots();
         if slots.range(self.state.parameters.len()..).next().is_some() {
             return Err(SqlError::syntax("window frame offset must be a non-negative constant"));
         }

@@ -54,7 +54,8 @@ impl<'a> Planner<'a> {
                     Some(ast::UpdateTableFromKind::AfterSet(others)) => &others[..],
                     _ => &[],
                 };
-                let (selection, returning) = (selection.as_ref(), returning.as_deref());
+                let selection = selection.as_ref();
+                let returning = returning.as_deref();
                 let syntax =
                     ChangeSyntax { assignments, others, selection, returning, ..ChangeSyntax::default() };
                 self.change(Verb::Update, target(table)?, &syntax)
@@ -95,7 +96,8 @@ impl<'a> Planner<'a> {
 
     /// Resolves the target table and checks that it supports `verb`.
     fn target_table(&self, name: &ast::ObjectName, verb: Verb) -> Result<(TableId, &'a TableDef)> {
-        let (catalog, last) = (self.context.catalog, split_name(name)?.1);
+        let catalog = self.context.catalog;
+        let last = split_name(name)?.1;
         if let Some(view) = catalog.query_view(&last.value) {
             return Err(SqlError::syntax(format!(
                 "{} is a view and cannot be modified; modify its base tables instead",
@@ -178,7 +180,9 @@ impl<'a> Planner<'a> {
         targets.truncate(values.len());
         let source = self.finish(node, &Vec::from_iter(slots_of(&values)))?;
         let (mut cells, preserved) = self.defaults(table, &targets, is_upsert)?;
-        targets.into_iter().zip(values).for_each(|(column, value)| cells[column] = value);
+        for (column, value) in targets.into_iter().zip(values) {
+            cells[column] = value;
+        }
         let target = Target { id, table, alias: insert.table_alias.as_ref() };
         let on_conflict = on.as_ref().map(|on| self.on_conflict(on, target).map(Box::new)).transpose()?;
         let returning = self.returning(returning.as_deref(), target, &[])?;
@@ -298,7 +302,8 @@ impl<'a> Planner<'a> {
     ) -> Result<Write> {
         let (id, table) = self.target_table(name, verb)?;
         let target = Target { id, table, alias };
-        let ((mut scan, fields), others) = (self.target_row(target)?, self.from(syntax.others)?);
+        let (mut scan, fields) = self.target_row(target)?;
+        let others = self.from(syntax.others)?;
         if let Some(field) = others.fields.iter().find(|field| field.table == fields[0].table) {
             let message = format!("table name {} is specified more than once; add an alias", field.table);
             return Err(SqlError::coded("42712", message));
@@ -321,7 +326,8 @@ impl<'a> Planner<'a> {
             _ => joined = Some(self.join_target(&mut scan, others.node, conditions, &mut needed)?),
         }
         scan.choose_columns(&needed);
-        let (limit, targets_view) = (self.count(syntax.limit)?, table.is_view());
+        let limit = self.count(syntax.limit)?;
+        let targets_view = table.is_view();
         let mut change = Change { scan, joined, assignments, order, limit, targets_view, is_in_place: false };
         change.is_in_place = change.joined.is_none() && change.sets_numbers_by_key(table);
         let action = Action::Change(Box::new(change));

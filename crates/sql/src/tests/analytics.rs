@@ -19,14 +19,15 @@ fn measure(database: &Database, text: &str) -> (String, usize) {
     let Statement::Query(query) = plan(&script, &context).unwrap().statements.remove(0) else {
         panic!("{text}")
     };
-    let (snapshot, mut rows) = (database.stores[0].freeze(), 0);
+    let snapshot = database.stores[0].freeze();
+    let mut rows = 0;
     let watch = &mut |usage: Usage| {
         rows += usage.rows;
         Ok(())
     };
     let result =
         query.execute(Partitions::Snapshots(&[&snapshot]), &mut environment(&database.ring, watch), 1_000);
-    (Vec::from_iter(result.unwrap().rows.iter().flatten().map(Datum::to_string)).join("\n"), rows)
+    (result.unwrap().rows.iter().flatten().map(Datum::to_string).collect::<Vec<_>>().join("\n"), rows)
 }
 
 #[test]

@@ -122,7 +122,8 @@ fn deep_trees_do_not_overflow_a_small_stack() {
 
 #[test]
 fn planning_is_bounded() {
-    let (catalog, long) = (database().catalog, "x".repeat(400_000));
+    let catalog = database().catalog;
+    let long = "x".repeat(400_000);
     for text in [
         format!("SELECT ('{long}', 1) IN ({})", list("('', 1)", 5_000)),
         format!("SELECT {} FROM (SELECT 1 AS '{long}') s", list("*", 2_000)),
@@ -189,7 +190,9 @@ fn random_input_does_not_panic() {
          ARRAY[1] [1] ANY INTERVAL generate_series(1,3)";
     let words: Vec<String> =
         words.split(' ').map(|word| word.replace('_', " ").replace("generate ", "generate_")).collect();
-    let (mut database, mut random, mut succeeded) = (database(), SmallRng::seed_from_u64(6), 0);
+    let mut database = database();
+    let mut random = SmallRng::seed_from_u64(6);
+    let mut succeeded = 0;
     for round in 0..20_000 {
         if round == 15_000 {
             database.conventions = crate::Conventions::PostgreSql;
@@ -198,8 +201,9 @@ fn random_input_does_not_panic() {
             .choose(&mut random)
             .unwrap()
             .to_string();
-        (0..random.random_range(0..8))
-            .for_each(|_| text += &format!("{} ", words.choose(&mut random).unwrap()));
+        for _ in 0..random.random_range(0..8) {
+            text += &format!("{} ", words.choose(&mut random).unwrap());
+        }
         text += if random.random() { "FROM t" } else { "" };
         // LIMIT and OFFSET may select different rows with and without indexes, so skip those statements.
         if !text.contains("LIMIT") && !text.contains("OFFSET") {

@@ -59,7 +59,8 @@ struct Database {
 
 impl Database {
     fn new(schema: &str, partitions: u16) -> Database {
-        let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Arc::new(Ring::new(partitions)));
+        let catalog = Arc::new(ddl::parse(schema).unwrap());
+        let ring = Arc::new(Ring::new(partitions));
         let mut stores: Vec<Store> = (0..partitions).map(|_| Store::new(catalog.clone())).collect();
         stores
             .iter_mut()
@@ -73,7 +74,8 @@ impl Database {
         let script = Script::parse_as(text, self.conventions, &Default::default())?
             .ok_or_else(|| SqlError::value("DDL"))?;
         let catalog = self.catalog.clone();
-        let (conventions, masks_personal) = (self.conventions, self.masks_personal);
+        let conventions = self.conventions;
+        let masks_personal = self.masks_personal;
         let context =
             PlanContext { conventions, masks_personal, values: Some(values), ..PlanContext::new(&catalog) };
         let without_indexes = plan(&script, &PlanContext { has_indexes: false, ..context })?.statements;
@@ -90,7 +92,8 @@ impl Database {
                     lines.extend(result?);
                 }
                 (Statement::Write(write), _) => {
-                    let (verb, outcome) = (write.verb(), self.write(write)?);
+                    let verb = write.verb();
+                    let outcome = self.write(write)?;
                     lines.extend(outcome.rows.into_iter().flat_map(|rows| render(rows, false)));
                     lines.push(format!("{verb} {}", outcome.count));
                 }
@@ -134,7 +137,9 @@ impl Database {
         };
         let mut stores: Vec<&mut Store> = self.stores[needed].iter_mut().collect();
         let marks: Vec<_> = stores.iter().map(|store| store.mark()).collect();
-        stores.iter_mut().for_each(|store| store.guard(scope));
+        for store in stores.iter_mut() {
+            store.guard(scope);
+        }
         let counts = transaction.run(&mut stores, &mut environment(&self.ring, &mut work_limit()));
         for (store, mark) in stores.iter_mut().zip(marks) {
             assert_eq!(store.unguard(), None, "a row was written to the wrong partition");
@@ -214,8 +219,9 @@ fn render(ResultSet { columns, rows }: ResultSet, is_ordered: bool) -> Vec<Strin
 fn run_script(script: &str) -> String {
     let (schema, statements) = script.split_once("-- end of schema\n").unwrap_or(("", script));
     let mut databases = [1, 4].map(|partitions| Database::new(schema, partitions));
-    let (mut output, mut text, mut values) =
-        (script[..script.len() - statements.len()].to_string(), String::new(), Vec::new());
+    let mut output = script[..script.len() - statements.len()].to_string();
+    let mut text = String::new();
+    let mut values = Vec::new();
     for line in statements.lines().filter(|line| !line.starts_with('>')) {
         writeln!(output, "{line}").unwrap();
         match line.strip_prefix("-- ") {
@@ -234,15 +240,16 @@ fn run_script(script: &str) -> String {
             for line in one.unwrap_or_else(|error| vec![format!("error: {error}")]) {
                 writeln!(output, "{}", format!("> {line}").trim_end()).unwrap();
             }
-            (text, values) = (String::new(), Vec::new());
+            text = String::new();
+            values = Vec::new();
         }
     }
     output
 }
 
 fn literals(text: &str) -> Vec<Datum> {
-    let (script, catalog) =
-        (Script::parse(&format!("SELECT {text}"), &Default::default()).unwrap().unwrap(), Catalog::default());
+    let script = Script::parse(&format!("SELECT {text}"), &Default::default()).unwrap().unwrap();
+    let catalog = Catalog::default();
     let Statement::Query(query) = plan(&script, &PlanContext::new(&catalog)).unwrap().statements.remove(0)
     else {
         panic!("{text}")
@@ -338,7 +345,8 @@ fn view_group_deletion_rolls_back_and_replicates() {
     let [mut leader, mut replica] = [(); 2].map(|()| Database::new(schema, 1));
     let sums = |database: &mut Database| database.run("SELECT * FROM sums", &[]).unwrap()[1..].join(", ");
     leader.run("INSERT INTO moves VALUES ('ann', 5), ('bob', 7), ('ann', 3)", &[]).unwrap();
-    let (before, mark) = (sums(&mut leader), leader.stores[0].mark());
+    let before = sums(&mut leader);
+    let mark = leader.stores[0].mark();
     let changes = "INSERT INTO moves VALUES ('ann', 1); DELETE FROM sums WHERE who = 'ann';
         INSERT INTO moves VALUES ('cy', 2), ('ann', 9); DELETE FROM sums WHERE cents = 7";
     leader.run(changes, &[]).unwrap();

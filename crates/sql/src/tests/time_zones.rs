@@ -6,7 +6,8 @@ use tollgate_schema::ddl;
 fn explain(text: &str, zone: &str, has_indexes: bool) -> String {
     let schema = "CREATE TABLE taps (card BIGINT NOT NULL, at TIMESTAMPTZ, wall TIMESTAMP WITHOUT TIME ZONE);
         CREATE INDEX by_at ON taps (at); CREATE INDEX by_wall ON taps (wall);";
-    let (catalog, conventions) = (ddl::parse(schema).unwrap(), Conventions::PostgreSql);
+    let catalog = ddl::parse(schema).unwrap();
+    let conventions = Conventions::PostgreSql;
     let time_zone = &session_zone(zone).unwrap().0;
     let context = PlanContext { conventions, time_zone, has_indexes, ..PlanContext::new(&catalog) };
     let script = Script::parse_as(&format!("EXPLAIN {text}"), conventions, &Default::default());

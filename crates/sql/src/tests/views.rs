@@ -109,7 +109,9 @@ fn conditions_agree() {
         "a IN (3e0, NULL, 9007199254740992)",
         "a <> 0 AND 1 / a > 0",
     ] {
-        NUMBERS.into_iter().for_each(|domain| check(&[domain], &truth(condition)));
+        for domain in NUMBERS {
+            check(&[domain], &truth(condition));
+        }
     }
 }
 

@@ -99,7 +99,9 @@ impl Fixture {
             None => (0..self.stores.len(), Scope::All),
         };
         let mut stores: Vec<&mut Store> = self.stores[home].iter_mut().collect();
-        stores.iter_mut().for_each(|store| store.guard(scope));
+        for store in stores.iter_mut() {
+            store.guard(scope);
+        }
         let changed = transaction
             .run(&mut stores, &mut environment(&self.ring, &mut |_| Ok(())))
             .expect("the transaction succeeds");
@@ -113,7 +115,8 @@ impl Fixture {
     /// Returns a random statement, its table and the equivalent model update.
     fn statement(&mut self, random: &mut SmallRng) -> (String, &'static str, ModelUpdate) {
         let table = TABLES[random.random_range(0..TABLES.len())];
-        let (id, cents) = (random.random_range(0..40), random.random_range(0..10));
+        let id = random.random_range(0..40);
+        let cents = random.random_range(0..10);
         let (text, update): (String, ModelUpdate) = match random.random_range(0..14) {
             0 => (
                 format!("UPDATE {table} SET cents = (cents + {id}) % 10 WHERE id % 7 = {cents}"),
@@ -149,7 +152,8 @@ impl Fixture {
             }
             _ => {
                 self.last_nr += 100;
-                let (nr, keys) = (self.last_nr, ["KEYED", "REPLICATED"].contains(&table));
+                let nr = self.last_nr;
+                let keys = ["KEYED", "REPLICATED"].contains(&table);
                 let verb = if keys { "UPSERT" } else { "INSERT" };
                 let row = [id, cents, cents, nr];
                 (
@@ -259,7 +263,8 @@ fn changed_row_limit_is_enforced() {
     }
     let mut rejection_message = |text: &str| {
         let mut transaction = world.plan(text);
-        let (ring, watch) = (world.ring.clone(), &mut |_| Ok(()));
+        let ring = world.ring.clone();
+        let watch = &mut |_| Ok(());
         let prescan_error = transaction
             .prescan(vec![world.stores[0].freeze()], &mut environment(&ring, watch))
             .expect_err(text);
@@ -286,8 +291,10 @@ fn changed_row_limit_is_enforced() {
 fn statements_do_not_retain_the_rows_that_they_read_from_disk() {
     let schema = "CREATE TABLE keyed (id INTEGER NOT NULL PRIMARY KEY, nr INTEGER) TIERED;
         PARTITION TABLE keyed ON COLUMN id;";
-    let (catalog, ring) = (Arc::new(ddl::parse(schema).unwrap()), Ring::new(1));
-    let (mut store, table) = (Store::new(catalog.clone()), catalog.find("KEYED").unwrap());
+    let catalog = Arc::new(ddl::parse(schema).unwrap());
+    let ring = Ring::new(1);
+    let mut store = Store::new(catalog.clone());
+    let table = catalog.find("KEYED").unwrap();
     let watch = &mut |_| Ok(());
     let environment = &mut environment(&ring, watch);
     let insert = "INSERT INTO keyed VALUES (1, 1) ON CONFLICT DO NOTHING";

@@ -54,14 +54,19 @@ impl Write {
             return Err(SqlError::unsupported("a bulk load with this statement"));
         };
         let source = |cell| slots.iter().position(|slot| cell == &crate::expression::Expr::Slot(*slot));
-        let cells = Vec::from_iter(cells.iter().map(|cell| source(cell).map_or(cell, |at| &casts[0][at])));
-        let (table, now_us) = (catalog.table(self.table), environment.now_us);
+        let cells: Vec<_> = cells.iter().map(|cell| source(cell).map_or(cell, |at| &casts[0][at])).collect();
+        let table = catalog.table(self.table);
+        let now_us = environment.now_us;
         let copies = if catalog.is_replicated(self.table) { usize::from(ring.partitions()) } else { 1 };
         let context = &mut Context::new(self.frame, Partitions::Snapshots(&[]), environment);
-        let (mut bulk, mut values, mut row) = (BulkRows::default(), Vec::new(), RowBuf::default());
+        let mut bulk = BulkRows::default();
+        let mut values = Vec::new();
+        let mut row = RowBuf::default();
         for (line, parameters) in rows {
             let at_line = |error: SqlError| error.within(format_args!("line {line}"));
-            context.slots.iter_mut().zip(parameters).for_each(|(slot, value)| *slot = value);
+            for (slot, value) in context.slots.iter_mut().zip(parameters) {
+                *slot = value;
+            }
             for (cell, column) in cells.iter().zip(&table.columns) {
                 let in_column = |error: SqlError| {
                     error.within(format_args!("line {line}, column {}", column.name.to_lowercase()))
@@ -103,7 +108,8 @@ impl BulkRows {
         environment: &mut Environment<'_>,
     ) -> Result<u64> {
         let catalog = stores[0].catalog().clone();
-        let (width, is_stream) = (catalog.table(table).layout.fixed_width, catalog.table(table).is_stream());
+        let width = catalog.table(table).layout.fixed_width;
+        let is_stream = catalog.table(table).is_stream();
         let copies = if catalog.is_replicated(table) { stores.len() } else { 1 };
         // The node notices growth only after a delay, so reserve memory for the new rows and the log record.
         let usage = Usage { rows: 0, bytes: 2 * self.stored_bytes };
@@ -115,9 +121,10 @@ impl BulkRows {
             let (tail, rest) = tails.split_at(*tail_bytes as usize);
             let row = RowRef { fixed: &self.images.fixed[number * width..][..width], tail };
             for store in &mut stores[usize::from(*partition)..][..copies] {
-                let stored = match is_stream {
-                    true => store.append(table, row, environment.now_us).map(drop),
-                    false => store.insert(table, row),
+                let stored = if is_stream {
+                    store.append(table, row, environment.now_us).map(drop)
+                } else {
+                    store.insert(table, row)
                 };
                 stored
                     .map_err(|it| storage_error(it.into(), &catalog).within(format_args!("line {line}")))?;

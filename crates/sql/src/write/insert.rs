@@ -74,15 +74,20 @@ impl Write {
         size: &mut ChangeSize,
         returned: &mut Vec<Vec<Datum>>,
     ) -> Result<u64> {
-        let (ring, now_us) = (environment.ring.filter(|_| stores.len() > 1), environment.now_us);
-        let (catalog, mut values) = (stores[0].catalog(), Vec::with_capacity(insert.cells.len()));
-        let (table, is_replicated) = (catalog.table(self.table), catalog.is_replicated(self.table));
+        let ring = environment.ring.filter(|_| stores.len() > 1);
+        let now_us = environment.now_us;
+        let catalog = stores[0].catalog();
+        let mut values = Vec::with_capacity(insert.cells.len());
+        let table = catalog.table(self.table);
+        let is_replicated = catalog.is_replicated(self.table);
         let copies = if is_replicated { stores.len() } else { 1 };
-        let (mut row_partitions, mut buffered) = (SmallVec::<[usize; 4]>::new(), 0);
+        let mut row_partitions = SmallVec::<[usize; 4]>::new();
+        let mut buffered = 0;
         let mut resolution = Resolution::default();
         let mut context = Context::new(self.frame, Partitions::Stores(stores), environment);
         insert.source.run(&mut context, &mut |context| {
-            let (start, mut bytes) = (values.len(), table.layout.fixed_width);
+            let start = values.len();
+            let mut bytes = table.layout.fixed_width;
             for cell in &insert.cells {
                 let datum = match cell.as_datum(context) {
                     Some(datum) => datum,
@@ -97,7 +102,8 @@ impl Write {
                 _ => 0,
             };
             if insert.on_conflict.is_some() || self.returning.is_some() {
-                let (store, position) = (&*stores[partition], row_partitions.len());
+                let store = &*stores[partition];
+                let position = row_partitions.len();
                 let mut row = Some(encode(store, self.table, &values[start..], now_us)?);
                 if let Some(clause) = &insert.on_conflict
                     && let Some(proposed) = row
@@ -115,7 +121,8 @@ impl Write {
             buffered += held;
             context.budget.hold(held)?;
             row_partitions.push(partition);
-            (size.rows, size.bytes) = (size.rows + 1, size.bytes + bytes * copies);
+            size.rows = size.rows + 1;
+            size.bytes = size.bytes + bytes * copies;
             self.check(*size, table).map(|()| Flow::Continue)
         })?;
         context.budget.finish()?;
@@ -187,7 +194,8 @@ impl OnConflict {
 
     /// Returns the row with a key. A row on disk is not pinned, because many proposed rows can match it.
     fn find<'s>(&self, store: &'s Store, (arbiter, key): &(usize, Vec<u8>)) -> Option<RowCow<'s>> {
-        let (table, bound) = (self.existing.table, Bound::Included(&key[..]));
+        let table = self.existing.table;
+        let bound = Bound::Included(&key[..]);
         match self.arbiters[*arbiter].index {
             Some(index) => store.index_range(table, index, bound, bound).next().map(RowCow::Stored),
             None => store.reader(table).get(key),

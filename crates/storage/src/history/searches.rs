@@ -18,8 +18,11 @@ type PerSearch<T> = ArrayVec<T, BATCH_KEYS>;
 impl HistoryRows {
     /// Runs [`HistoryRows::up_to`] for up to [`BATCH_KEYS`] pairs of key and timestamp.
     pub(crate) fn up_to_each(&self, searches: &[(Probe<'_>, i64)]) -> PerSearch<MemoryHistory<'_>> {
-        let (pages, width) = (&self.chunks.pages, self.chunks.pages.row_width());
-        searches.iter().for_each(|(probe, _)| prefetch_entry(&self.heads, probe.tag));
+        let pages = &self.chunks.pages;
+        let width = self.chunks.pages.row_width();
+        for (probe, _) in searches.iter() {
+            prefetch_entry(&self.heads, probe.tag);
+        }
         // Match by hash tag only, because comparing keys would have to wait for the chunk to load from
         // memory.
         let heads = searches.iter().filter_map(|(probe, _)| self.heads.find(probe.tag, |_| true));

@@ -54,8 +54,8 @@ fn check_batched_searches(history: &HistoryRows, model: &[Vec<(i64, RowBuf)>]) {
     let sampled_times = |key| rows_of(key).iter().step_by(rows_of(key).len() / 7 + 1).map(|(time, _)| *time);
     let times = |key| sampled_times(key).chain([i64::MIN, i64::MAX]).map(move |time| (key, time));
     let probe = |key| history.keying.probe_integer(key as i64).expect("an integer key");
-    for searches in Vec::from_iter((0..=model.len()).flat_map(times)).chunks(RowPrefetch::KEYS) {
-        let wanted = Vec::from_iter(searches.iter().map(|(key, time)| (probe(*key), *time)));
+    for searches in (0..=model.len()).flat_map(times).collect::<Vec<_>>().chunks(RowPrefetch::KEYS) {
+        let wanted: Vec<_> = searches.iter().map(|(key, time)| (probe(*key), *time)).collect();
         let found = history.up_to_each(&wanted);
         assert_eq!(found.len(), searches.len());
         for (found, (key, time)) in found.into_iter().zip(searches) {
@@ -104,8 +104,8 @@ fn random_operations_match_model() {
                 }
                 _ if !model[key].is_empty() => {
                     let any = model[key][random.random_range(0..model[key].len())].1.clone();
-                    let (time, at) =
-                        (history.time.read(&any.fixed), model[key].iter().rposition(|(_, r)| *r == any));
+                    let time = history.time.read(&any.fixed);
+                    let at = model[key].iter().rposition(|(_, r)| *r == any);
                     let at = at.expect("the row was picked from the model");
                     let position = model[key].partition_point(|(other, _)| *other <= time);
                     assert_eq!(history.remove_equal(any.as_ref()), Some(position - 1 - at));
@@ -156,7 +156,9 @@ fn supports_maximum_row_width() {
         row.fixed[8] = n * 7 % 20;
         rows.push(row);
     }
-    rows.iter().for_each(|row| assert!(history.insert(row.as_ref())));
+    for row in rows.iter() {
+        assert!(history.insert(row.as_ref()));
+    }
     rows.sort_by_key(|row| row.fixed[8]);
     let found = history.rows_of(history.keying.probe_integer(0).expect("an integer key"));
     assert!(found.eq(rows.iter().rev().map(RowBuf::as_ref)));

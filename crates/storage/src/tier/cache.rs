@@ -70,7 +70,9 @@ impl SegmentCache {
 
     pub fn stats(&self) -> CacheStats {
         let tables: Vec<_> = lock(&self.tables).iter().filter_map(Weak::upgrade).collect();
-        tables.iter().for_each(|table| lock(&table.segments).report_hits(self));
+        for table in tables.iter() {
+            lock(&table.segments).report_hits(self);
+        }
         CacheStats {
             bytes: self.bytes.load(Relaxed),
             capacity_bytes: self.capacity_bytes.load(Relaxed),
@@ -189,7 +191,8 @@ impl TableCache {
     /// Lists the segments by key, newest first, without preventing their eviction. Concurrent evictions may
     /// cause omissions and duplicates.
     pub(super) fn list(&self) -> impl Iterator<Item = Arc<Segment>> {
-        let (mut listed, len) = (Vec::new(), lock(&self.segments).clock.len());
+        let mut listed = Vec::new();
+        let len = lock(&self.segments).clock.len();
         for first in (0..len).step_by(LIST_BATCH) {
             let entry = |it: &Arc<Segment>| ((bytes_hash(&it.key), it.to_us), Arc::downgrade(it));
             listed.extend(lock(&self.segments).clock.iter().skip(first).take(LIST_BATCH).map(entry));

@@ -174,11 +174,14 @@ impl DiskRows {
         direction: Direction,
         memory: RowStream<'a>,
     ) -> RowStream<'a> {
-        let (table, range, all) = (&*self.table, KeyRange::new(bounds[0], bounds[1]), KeyRange::default());
+        let table = &*self.table;
+        let range = KeyRange::new(bounds[0], bounds[1]);
+        let all = KeyRange::default();
         let ties = if table.shape.kind == ShapeKind::History { &table.clustering[..] } else { &[] };
         let order = [columns, ties].concat();
         let is_within = {
-            let (range, columns) = (range.clone(), columns.to_vec());
+            let range = range.clone();
+            let columns = columns.to_vec();
             move |row: &RowCow<'_>| range.contains(&key::of_row(row.row(), &columns))
         };
         let rows = if starts_with(&table.clustering, columns) {
@@ -218,7 +221,8 @@ impl DiskRows {
         mut range: KeyRange,
         direction: Direction,
     ) -> RowStream<'_> {
-        let (table, columns) = (&*self.table, columns.to_vec());
+        let table = &*self.table;
+        let columns = columns.to_vec();
         let mut is_done = false;
         let next_batch = move || {
             if std::mem::replace(&mut is_done, true) {
@@ -229,7 +233,9 @@ impl DiskRows {
                 entry.extend_from_slice(locator);
                 (entry, locator.len())
             });
-            let (mut batch, mut bytes, mut wanted) = (BTreeMap::new(), 0, range.clone());
+            let mut batch = BTreeMap::new();
+            let mut bytes = 0;
+            let mut wanted = range.clone();
             for (entry, locator_bytes) in entries {
                 if wanted.contains(&entry) {
                     bytes += entry.len();
@@ -238,12 +244,15 @@ impl DiskRows {
                 while bytes > table.cache.shared.sort_bytes() && batch.len() > 1 {
                     let is_forward = direction == Direction::Forward;
                     let (mut split, _) = if is_forward { batch.pop_last()? } else { batch.pop_first()? };
-                    (bytes, is_done) = (bytes - split.len(), false);
+                    bytes = bytes - split.len();
+                    is_done = false;
                     if is_forward {
-                        (range.from, wanted.to) = (split.clone(), Some(split));
+                        range.from = split.clone();
+                        wanted.to = Some(split);
                     } else {
                         split.push(0);
-                        (wanted.from, range.to) = (split.clone(), Some(split));
+                        wanted.from = split.clone();
+                        range.to = Some(split);
                     }
                 }
             }

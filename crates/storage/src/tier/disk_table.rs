@@ -81,7 +81,9 @@ impl DiskTable {
         view: Arc<dyn DiskView>,
         cache: &Arc<SegmentCache>,
     ) -> DiskTable {
-        let (name, shape, cache) = (table.name.clone(), Shape::new(table), TableCache::new(cache));
+        let name = table.name.clone();
+        let shape = Shape::new(table);
+        let cache = TableCache::new(cache);
         let clustering =
             history_columns(table).unwrap_or_else(|| [metadata.order.as_slice(), &shape.key].concat());
         DiskTable {

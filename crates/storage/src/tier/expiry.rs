@@ -85,8 +85,8 @@ impl DiskTable {
 impl DiskSweep {
     /// Moves back if rows may have appeared before the position.
     fn rewind(&mut self, disk: &DiskRows, space: u16, column: KeyColumn, is_sorted: bool) {
-        let (version, path) =
-            ((disk.table.metadata.stamp, disk.restored.count()), Some((space, column.slot)));
+        let version = (disk.table.metadata.stamp, disk.restored.count());
+        let path = Some((space, column.slot));
         if (self.version, self.path) == (version, path) {
             return;
         }
@@ -144,7 +144,8 @@ impl Store {
             let is_expired = value.is_some_and(|value| (null_of(column) + 1..before).contains(&value));
             let next_value = value.filter(|_| is_sorted && !is_expired);
             if examined == rows_max || next_value.is_some() {
-                (cursor.from, cursor.next_value) = (key, next_value);
+                cursor.from = key;
+                cursor.next_value = next_value;
                 let has_more = next_value.is_none() && (is_sorted || !expired.is_empty());
                 return (expired, has_more);
             }

@@ -114,7 +114,8 @@ impl ReadSnapshot {
     }
 
     fn flush_to(&self, options: FlushOptions<'_>, mut output: Output<'_>) -> Result<Flush, DiskError> {
-        let (actual, count) = (output.writer.view()?, self.tables.len() as TableId);
+        let actual = output.writer.view()?;
+        let count = self.tables.len() as TableId;
         let mut tables = Vec::new();
         for id in 0..count {
             let base = self.disk(id).map(|disk| &disk.table);
@@ -166,13 +167,16 @@ impl DiskTable {
         &self,
         rows: impl Iterator<Item = RowRef<'a>>,
     ) -> Vec<(Position, RowRef<'a>)> {
-        let (flush, time) = (self.metadata.flushes, self.clustering[1]);
+        let flush = self.metadata.flushes;
+        let time = self.clustering[1];
         let mut rows = Vec::from_iter(
             rows.map(|row| (Position { time_us: integer(row, time), flush, ordinal: 0 }, row)),
         );
         rows.reverse();
         for equals in rows.chunk_by_mut(|a, b| a.0.time_us == b.0.time_us) {
-            equals.iter_mut().zip(0..).for_each(|((position, _), ordinal)| position.ordinal = ordinal);
+            for ((position, _), ordinal) in equals.iter_mut().zip(0..) {
+                position.ordinal = ordinal;
+            }
         }
         rows
     }
@@ -217,7 +221,7 @@ impl FlushedTable {
     ) -> Result<(), DiskError> {
         if let Contents::Rows(pages) = &self.rows {
             let locator = |row| key::of_row(row, &self.disk.clustering).into_boxed_slice();
-            let mut rows = Vec::from_iter(pages.iter().map(|(id, row)| (locator(row), id)));
+            let mut rows: Vec<_> = pages.iter().map(|(id, row)| (locator(row), id)).collect();
             rows.sort_unstable();
             return rows.into_iter().try_for_each(|(locator, id)| visit(&locator, pages.row(id)));
         }
@@ -237,7 +241,9 @@ impl FlushedTable {
         for locator in self.tombstones.iter() {
             changes.remove(locator, disk.row(locator).as_ref());
         }
-        let (expiry_column, mut lowest, mut written) = (disk.expiry_column(definition), i64::MAX, 0);
+        let expiry_column = disk.expiry_column(definition);
+        let mut lowest = i64::MAX;
+        let mut written = 0;
         let mut deleted = self.tombstones.iter().peekable();
         self.visit_rows(|locator, row| {
             if !disk.accepts(row) {

@@ -33,7 +33,9 @@ pub(super) type Key = SmallVec<[u8; 96]>;
 
 pub(super) fn concat(parts: &[&[u8]]) -> Key {
     let mut key = Key::new();
-    parts.iter().for_each(|part| key.extend_from_slice(part));
+    for part in parts.iter() {
+        key.extend_from_slice(part);
+    }
     key
 }
 
@@ -181,7 +183,9 @@ impl Metadata {
         }
         let push_columns = |out: &mut Vec<u8>, columns: &[KeyColumn]| {
             push(out, &[columns.len()]);
-            columns.iter().for_each(|column| push(out, &[position_of(table, column)]));
+            for column in columns.iter() {
+                push(out, &[position_of(table, column)]);
+            }
         };
         let head = [VERSION, self.stamp, self.flushes.into(), self.rows, self.bytes, self.row_bytes_max];
         let head = head.into_iter().chain([self.newest_us as u64, digest.is_some().into()]).chain(digest);

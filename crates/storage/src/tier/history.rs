@@ -119,8 +119,10 @@ impl<'a> History<'a> {
     #[inline(always)]
     fn visit_runs<const WITH_TAILS: bool>(self, mut visit: impl FnMut(RowRef<'a>) -> bool) {
         // Only `merged` has its address taken, so `memory` can stay in registers.
-        let (mut memory, mut merged) = (self.memory, self.disk.map(|_| self));
-        let (pages, fixed_width) = (memory.pages, memory.pages.fixed_width());
+        let mut memory = self.memory;
+        let mut merged = self.disk.map(|_| self);
+        let pages = memory.pages;
+        let fixed_width = memory.pages.fixed_width();
         let mut few_bytes = FEW_ROWS * pages.row_width();
         loop {
             let Run { mut stored, width, mut segment } = if let Some(merged) = &mut merged {
@@ -153,7 +155,8 @@ impl<'a> History<'a> {
     fn next_run(&mut self) -> Option<Run<'a>> {
         let pages = self.memory.pages;
         if let Some((segment, run)) = self.next_disk_run(usize::MAX).filter(|(_, run)| !run.is_empty()) {
-            let (end, stored) = (run.end, segment.prefetched_fixed(run));
+            let end = run.end;
+            let stored = segment.prefetched_fixed(run);
             return Some(Run { stored, width: pages.fixed_width(), segment: Some((segment, end)) });
         }
         let stored = self.memory.next_chunk_from(self.disk.map_or(i64::MIN, DiskHistory::latest_us));
@@ -182,7 +185,8 @@ impl<'a> History<'a> {
 
     /// Returns the number of remaining rows. This reads those that are on disk.
     pub fn len(&self) -> usize {
-        let (mut count, mut next) = (self.memory.len(), self.disk);
+        let mut count = self.memory.len();
+        let mut next = self.disk;
         while let Some(disk) = next.and_then(DiskHistory::skip_deleted) {
             count += disk.left - disk.live_from;
             next = Some(DiskHistory { left: disk.live_from, ..disk });
@@ -241,7 +245,8 @@ impl<'a> LocalTimeline<'a, '_> {
         times: RangeInclusive<i64>,
         direction: Direction,
     ) -> RowStream<'a> {
-        let (from, to) = (with_time(self.key, *times.start()), with_time(self.key, *times.end()));
+        let from = with_time(self.key, *times.start());
+        let to = with_time(self.key, *times.end());
         self.table.index_rows(index, [Bound::Included(&from), Bound::Included(&to)], direction)
     }
 
@@ -273,7 +278,8 @@ impl<'a> LocalTimeline<'a, '_> {
         while let Some(from_us) = next_us.filter(|from_us| *from_us <= disk.table.metadata.newest_us) {
             let segment = disk.table.segment(self.key, from_us);
             for index in segment.live_rows(segment.count_up_to(from_us - 1), &disk.tombstones) {
-                let (time_us, row) = (segment.time(index), segment.row(index));
+                let time_us = segment.time(index);
+                let row = segment.row(index);
                 while memory_us < time_us {
                     let part = ScanEnd { until_us: end.until_us.min(time_us - 1), more_times: 0 };
                     memory_us = history.scan(probe, memory_us - 1, part, hint, &mut *visit);

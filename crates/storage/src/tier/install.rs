@@ -168,8 +168,8 @@ impl FlushedTable {
     /// flushed row that the table no longer has.
     fn later_changes<'a>(&'a self, table: &'a Table, tombstones: &mut Tombstones) -> Vec<RowRef<'a>> {
         let differences = table.pages().differences(self.rows.pages());
-        let (old, new) =
-            (differences.iter().filter_map(|it| it.old), differences.iter().filter_map(|it| it.new));
+        let old = differences.iter().filter_map(|it| it.old);
+        let new = differences.iter().filter_map(|it| it.new);
         let accepts = |row: &RowRef<'_>| self.disk.accepts(*row);
         let with_key = |row| (key::of_row(row, &self.disk.clustering), row);
         let mut rows = Vec::new();

@@ -84,7 +84,8 @@ impl Output<'_> {
         actual: &dyn DiskView,
         wanted: Option<&dyn DiskView>,
     ) -> Result<(), DiskError> {
-        let (from, to) = (tables.start.to_be_bytes(), tables.end.to_be_bytes());
+        let from = tables.start.to_be_bytes();
+        let to = tables.end.to_be_bytes();
         let entries =
             |view| scan_view(view, [&from, &to], Forward, |key, value| (key.to_vec(), value.to_vec()));
         let mut actual = entries(actual).peekable();
@@ -106,7 +107,8 @@ impl Output<'_> {
 
     /// Brings the indexes and row layouts on disk up to date with the table's definition.
     pub(super) fn maintain(&mut self, table: &mut DiskTable, definition: &TableDef) -> Result<(), DiskError> {
-        let (old, all) = (table.clone(), KeyRange::default());
+        let old = table.clone();
+        let all = KeyRange::default();
         let wanted = old.wanted_indexes(definition);
         let is_wanted = |index: &DiskIndex| wanted.iter().any(|columns| is_same(columns, &index.columns));
         for index in old.metadata.indexes.iter().filter(|index| !is_wanted(index)) {
@@ -176,7 +178,8 @@ pub(super) struct TableBatch<'p> {
 
 impl<'p> TableBatch<'p> {
     pub(super) fn new(table: &DiskTable, put: Put<'p>) -> TableBatch<'p> {
-        let (stamp, layout_version) = (table.metadata.stamp, table.metadata.upgrades.len() as u16);
+        let stamp = table.metadata.stamp;
+        let layout_version = table.metadata.upgrades.len() as u16;
         TableBatch { table: table.id, layout_version, stamp, put }
     }
 
@@ -221,7 +224,8 @@ impl SortBuffer {
     /// Adds an entry whose key consists of the bytes from `offset` on, followed by `key_end`.
     fn push_from(&mut self, offset: usize, space: Space, key_end: &[u8], value: Option<&[u8]>) {
         self.bytes.extend_from_slice(key_end);
-        let (key_len, value_len) = ((self.bytes.len() - offset) as u16, value.map(|value| value.len() as u8));
+        let key_len = (self.bytes.len() - offset) as u16;
+        let value_len = value.map(|value| value.len() as u8);
         self.bytes.extend_from_slice(value.unwrap_or_default());
         self.entries.push(SortEntry { offset, space, key_len, value_len });
     }
@@ -234,7 +238,9 @@ impl SortBuffer {
         value: Option<&[u8]>,
     ) {
         let offset = self.bytes.len();
-        index.columns.iter().for_each(|column| key::push_column(row, *column, &mut self.bytes));
+        for column in index.columns.iter() {
+            key::push_column(row, *column, &mut self.bytes);
+        }
         let is_too_long = self.bytes.len() - offset > COLUMNS_BYTES_MAX;
         if is_too_long {
             self.bytes.truncate(offset);

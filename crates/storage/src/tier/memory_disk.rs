@@ -60,7 +60,8 @@ impl DiskWriter for MemoryDisk {
     }
 
     fn write(&mut self, fill: &mut dyn FnMut(Put<'_>) -> Result<(), DiskError>) -> Result<(), DiskError> {
-        let (mut entries, mut last) = (self.entries(), Vec::new());
+        let mut entries = self.entries();
+        let mut last = Vec::new();
         fill(&mut |key, value| {
             assert!(*key > *last, "the keys of a batch must be strictly ascending");
             assert!(key.len() <= usize::from(u16::MAX), "key of {} bytes is too long", key.len());

@@ -53,7 +53,8 @@ impl Store {
         let mut disk =
             self.tables.get(usize::from(id))?.disk.as_ref().filter(|_| can_tier(next, id))?.freeze();
         disk.restored.clone_from(&self.disk(id)?.restored);
-        let (old, new) = (self.catalog.table(id), next.table(id));
+        let old = self.catalog.table(id);
+        let new = next.table(id);
         if rows_migration(Some(old), new) == RowsMigration::Keep {
             return Some(disk);
         }

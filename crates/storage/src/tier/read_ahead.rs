@@ -84,7 +84,8 @@ fn encode(table: &DiskTable, key: &Value) -> Option<Vec<u8>> {
 /// Returns whether `segment_at` returns each of the newest segments within `times`.
 fn has_segments(times: RangeInclusive<i64>, segment_at: impl Fn(i64) -> Option<Arc<Segment>>) -> bool {
     // A read of a history starts at its newest segment, even if it then skips to an earlier time.
-    let (mut next_us, mut bytes) = (Some(i64::MAX), 0);
+    let mut next_us = Some(i64::MAX);
+    let mut bytes = 0;
     while let Some(time_us) = next_us.filter(|time_us| time_us >= times.start() && bytes < KEY_BYTES_MAX) {
         let Some(segment) = segment_at(time_us) else { return false };
         next_us = segment.from_us.checked_sub(1).map(|time_us| time_us.min(*times.end()));

@@ -110,8 +110,10 @@ impl Store {
     ///
     /// Panics if `table` is a stream or view.
     pub fn reader(&self, table: TableId) -> TableReader<'_> {
-        let (definition, table) = (self.catalog.table(table), self.table(table));
-        let (disk, generation) = (table.disk.as_deref(), &table.generation);
+        let definition = self.catalog.table(table);
+        let table = self.table(table);
+        let disk = table.disk.as_deref();
+        let generation = &table.generation;
         TableReader { definition, disk, generation, pages: table.pages(), source: Source::Live(table) }
     }
 
@@ -135,8 +137,10 @@ impl ReadSnapshot {
     ///
     /// Panics if `table` is a stream or view, or was excluded by [`ReadSnapshot::narrow`].
     pub fn reader(&self, table: TableId) -> TableReader<'_> {
-        let (tier, pages) = (&self.tiers[usize::from(table)], self.tables[usize::from(table)].pages());
-        let (disk, generation) = (tier.disk.as_deref(), &tier.generation);
+        let tier = &self.tiers[usize::from(table)];
+        let pages = self.tables[usize::from(table)].pages();
+        let disk = tier.disk.as_deref();
+        let generation = &tier.generation;
         TableReader {
             definition: self.catalog.table(table),
             disk,
@@ -248,7 +252,9 @@ impl<'a> TableReader<'a> {
                 let columns = self.key_columns();
                 let ids = tier.ids.get_or_init(|| {
                     let mut ids = IdTable::default();
-                    pages.iter().for_each(|(id, row)| ids.insert(bytes_tag(&key::of_row(row, &columns)), id));
+                    for (id, row) in pages.iter() {
+                        ids.insert(bytes_tag(&key::of_row(row, &columns)), id);
+                    }
                     ids
                 });
                 ids.find(bytes_tag(key), |id| key::equals(pages.row(id), &columns, key))
@@ -272,10 +278,11 @@ impl<'a> TableReader<'a> {
         let Some((IndexKey::Columns(columns), _)) = index_definitions(self.definition).nth(index) else {
             panic!("{} has no index {index}", self.definition.name)
         };
-        let (columns, range) = (key_columns(self.definition, columns), KeyRange::new(from, to));
+        let columns = key_columns(self.definition, columns);
+        let range = KeyRange::new(from, to);
         let order = [columns.clone(), history_columns(self.definition).unwrap_or_default()].concat();
-        let memory =
-            Vec::from_iter(self.pages.iter().filter(|row| range.contains(&key::of_row(*row, &columns))));
+        let memory: Vec<_> =
+            self.pages.iter().filter(|row| range.contains(&key::of_row(*row, &columns))).collect();
         let memory = sorted(direction.apply(memory.into_iter()).map(RowCow::Stored), &order, direction);
         let Some(disk) = self.disk else { return memory };
         disk.index_range(&columns, [from, to], direction, memory)
@@ -284,7 +291,9 @@ impl<'a> TableReader<'a> {
     /// Visits all rows in batches, in unspecified order, stopping at the first error.
     #[allow(clippy::type_complexity, reason = "the visitor is a simple one-argument closure")]
     pub fn visit<E>(self, visit: &mut dyn FnMut(&mut Vec<RowRef<'_>>) -> Result<(), E>) -> Result<(), E> {
-        let (mut rows, mut batch, mut bytes) = (self.disk_rows().peekable(), Vec::new(), 0);
+        let mut rows = self.disk_rows().peekable();
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         while let Some(row) = rows.next() {
             bytes += image_bytes(row.row());
             batch.push(row);

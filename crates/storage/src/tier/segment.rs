@@ -61,8 +61,11 @@ impl Segment {
         if u32::try_from(bytes).is_err() {
             DiskError(format!("the rows of {} with one key and timestamp exceed 4 GiB", table.name)).raise();
         }
-        let (mut images, mut tails) = (Vec::with_capacity(bytes), Vec::new());
-        rows.iter().for_each(|(_, row)| images.extend_from_slice(row.fixed));
+        let mut images = Vec::with_capacity(bytes);
+        let mut tails = Vec::new();
+        for (_, row) in rows.iter() {
+            images.extend_from_slice(row.fixed);
+        }
         if images.len() < bytes {
             tails.reserve_exact(rows.len() + 1);
             for (_, row) in rows {
@@ -233,7 +236,7 @@ impl DiskTable {
             to_us = unread_us - 1;
         }
         let ReadRows { images, places } = rows;
-        let rows = Vec::from_iter(places.into_iter().map(|(at, image)| (at, self.split(&images[image]))));
+        let rows: Vec<_> = places.into_iter().map(|(at, image)| (at, self.split(&images[image]))).collect();
         Segment::new(self, key, from_us..=to_us, &rows)
     }
 
@@ -276,7 +279,8 @@ impl DiskTable {
         rows.extend(old.live_rows(0, deleted).map(|index| (old.position(index), old.row(index))));
         rows.sort_by_key(|(position, _)| *position);
         // Split at the old end, so that repeated appends leave full segments behind.
-        let (mut starts, mut bytes) = (vec![(0, old.from_us)], 0);
+        let mut starts = vec![(0, old.from_us)];
+        let mut bytes = 0;
         for (index, (position, row)) in rows.iter().enumerate() {
             if bytes >= self.cache.shared.segment_bytes() && rows[index - 1].0.time_us < position.time_us {
                 starts.push((index, position.time_us));
@@ -284,10 +288,12 @@ impl DiskTable {
             }
             bytes += image_bytes(*row);
         }
-        let (mut end, mut to_us) = (rows.len(), old.to_us);
+        let mut end = rows.len();
+        let mut to_us = old.to_us;
         for (start, from_us) in starts.into_iter().rev().take(SPLIT_SEGMENTS_MAX) {
             self.cache.insert(&Segment::new(self, &old.key, from_us..=to_us, &rows[start..end]));
-            (end, to_us) = (start, from_us.saturating_sub(1));
+            end = start;
+            to_us = from_us.saturating_sub(1);
         }
     }
 }

@@ -95,9 +95,10 @@ impl Store {
                 && table.find_matching(row).is_some()
         }
         let table = self.table(id);
-        match table.disk.is_some() && is_duplicate(table, row, old) {
-            true => Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary }),
-            false => Ok(()),
+        if table.disk.is_some() && is_duplicate(table, row, old) {
+            Err(WriteError::Duplicate { table: id, key: UniqueKey::Primary })
+        } else {
+            Ok(())
         }
     }
 

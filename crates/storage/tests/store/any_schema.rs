@@ -84,7 +84,8 @@ impl DdlGenerator<'_> {
         });
         let aggregates: String = aggregates.collect();
         let names = (0..groups.len() + count).map(|n| format!("v{n}")).collect::<Vec<_>>().join(", ");
-        let (name, groups) = (self.name.clone(), groups.join(", "));
+        let name = self.name.clone();
+        let groups = groups.join(", ");
         self.ddl += &format!(
             "CREATE VIEW {name}_view{number} ({names}) AS SELECT {groups}{aggregates} FROM {name} GROUP BY \
              {groups};"

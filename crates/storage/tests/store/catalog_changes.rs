@@ -58,7 +58,8 @@ impl Run {
     fn new(seed: u64) -> Run {
         let catalog = Arc::new(Catalog::default());
         let model = Model { catalog: catalog.clone(), rows: BTreeMap::new() };
-        let (store, replica) = (Store::new(catalog.clone()), Store::new(catalog));
+        let store = Store::new(catalog.clone());
+        let replica = Store::new(catalog);
         Run { random: SmallRng::seed_from_u64(seed), model, store, replica, last_name: 0, flushers: None }
     }
 
@@ -126,7 +127,8 @@ impl Run {
         }
         let catalog = Arc::new(catalog);
         let mut preparation = self.prepare(&catalog);
-        let (before, mark) = (self.store.state_digest(), self.store.mark());
+        let before = self.store.state_digest();
+        let mark = self.store.mark();
         let expected = self.model.migrate(&catalog);
         let changed = match &mut preparation {
             Some(preparation) => self.store.change_catalog_prepared(&catalog, NOW_US, preparation),
@@ -146,7 +148,9 @@ impl Run {
         if self.random.random_range(0..4) == 0 {
             // Write some rows under the new catalog, then roll everything back.
             let previous_model = std::mem::replace(&mut self.model, expected);
-            (0..3).for_each(|_| self.write());
+            for _ in 0..3 {
+                self.write();
+            }
             self.store.rollback_to(mark);
             self.model = previous_model;
             assert_eq!(self.store.state_digest(), before, "state differs after rolling back {statement}");
@@ -165,7 +169,9 @@ impl Run {
                 assert_eq!(self.store.change_catalog_prepared(after, NOW_US, &mut preparation), Err(error));
                 return None;
             }
-            (0..self.random.random_range(0..9)).for_each(|_| self.write());
+            for _ in 0..self.random.random_range(0..9) {
+                self.write();
+            }
         }
         self.random.random::<bool>().then_some(preparation)
     }
@@ -315,7 +321,8 @@ fn rejects_new_not_null_column_without_default() {
         dynamic::insert(&mut store, 0, &[Value::Integer(1)], 0).expect("a new row");
         store
     };
-    let (mut store, strict) = (with_a_row(), with("fee INTEGER NOT NULL,"));
+    let mut store = with_a_row();
+    let strict = with("fee INTEGER NOT NULL,");
     let error = store.change_catalog(&strict, 0).expect_err("the row has no fee");
     assert!(error.message(&strict).starts_with("existing rows of T have no value for new column FEE"));
     assert_eq!(store.catalog().table(0).columns.len(), 1);
@@ -323,7 +330,8 @@ fn rejects_new_not_null_column_without_default() {
         assert_eq!(with_a_row().change_catalog(&with(column), 0), Ok(()), "{column}");
     }
     // An empty table accepts the column, and a replica must apply whatever its leader committed.
-    let (mut empty, mut effects) = (Store::new(with("")), Vec::new());
+    let mut empty = Store::new(with(""));
+    let mut effects = Vec::new();
     empty.change_catalog(&strict, 0).expect("the table is empty");
     empty.drain_effects_into(&mut effects);
     store.release_to(store.mark());
@@ -344,7 +352,8 @@ fn rejects_partition_key_type_that_hashes_differently() {
         ("VARCHAR(9)", "BIGINT", false),
         ("VARCHAR(9)", "VARBINARY(9)", false),
     ] {
-        let (mut store, next) = (Store::new(with(old)), with(new));
+        let mut store = Store::new(with(old));
+        let next = with(new);
         dynamic::insert(&mut store, 0, &[Value::from("77")], 0).expect("a new row");
         let message = store.change_catalog(&next, 0).err().map(|error| error.message(&next));
         assert_eq!(message.is_none(), is_accepted, "{old} to {new}");

@@ -32,7 +32,8 @@ fn check_directions<'a>(expected: &[RowBuf], rows: impl Fn(Direction) -> RowStre
 
 /// Checks the streaming reads of a table.
 fn check_readers(model: &Model, store: &Store, table: TableId) {
-    let (def, snapshot) = (model.def(table), store.freeze());
+    let def = model.def(table);
+    let snapshot = store.freeze();
     for reader in [store.reader(table), snapshot.reader(table)] {
         let mut rows = Vec::new();
         let visited = reader.visit::<()>(&mut |batch| {
@@ -177,7 +178,8 @@ fn check_index(
     for round in 0..4 {
         let from = bound();
         let to = if round == 0 && from != Bound::Unbounded { from.clone() } else { bound() };
-        let (from, to) = (from.as_ref().map(Vec::as_slice), to.as_ref().map(Vec::as_slice));
+        let from = from.as_ref().map(Vec::as_slice);
+        let to = to.as_ref().map(Vec::as_slice);
         let found = bufs(store.index_range(table, index, from, to));
         if store.has_disk_rows(table) {
             for reader in [store.reader(table), store.freeze().reader(table)] {
@@ -221,7 +223,8 @@ fn check_stream(model: &Model, store: &Store, table: TableId, random: &mut Small
 /// Checks that a slice has the right rows and respects its offset and size limits.
 fn check_slice(stream: &Rows, store: &Store, table: TableId, random: &mut SmallRng) {
     let end = stream.appended.len() as u64;
-    let (from, before) = (random.random_range(0..=end + 2), random.random_range(0..=end + 2));
+    let from = random.random_range(0..=end + 2);
+    let before = random.random_range(0..=end + 2);
     let bytes = random.random_range(0..6000);
     let slice = store.stream_slice(table, from, before, bytes);
     let before = before.clamp(stream.first_offset, end);

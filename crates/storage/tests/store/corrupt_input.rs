@@ -57,7 +57,8 @@ fn corrupt_effects_do_not_panic() {
     let mut whole = Store::new(full.catalog().clone());
     whole.apply(&effects).expect("the effects apply");
     assert_eq!(whole.state_digest(), full.state_digest());
-    let (mut failed, mut applied) = (0, 0);
+    let mut failed = 0;
+    let mut applied = 0;
     for _ in 0..3000 {
         let mut mutated = effects.clone();
         mutate(&mut mutated, &mut random);
@@ -97,7 +98,8 @@ fn corrupt_sections_do_not_panic() {
     let catalog = full.catalog();
     let loaded = Store::load(catalog.clone(), sections.clone()).expect("the snapshot loads");
     assert_eq!(loaded.state_digest(), full.state_digest());
-    let (mut failed, mut succeeded) = (0, 0);
+    let mut failed = 0;
+    let mut succeeded = 0;
     for _ in 0..3000 {
         let mut mutated = sections.clone();
         let at = random.random_range(0..mutated.len());

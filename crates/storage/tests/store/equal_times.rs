@@ -40,7 +40,7 @@ fn oldest_first(store: &Store, key: i32) -> Vec<Vec<Value>> {
 
 fn check(store: &Store, model: &[Row]) {
     for key in 0..2 {
-        let mut rows = Vec::from_iter(model.iter().filter(|row| row.0 == key));
+        let mut rows: Vec<_> = model.iter().filter(|row| row.0 == key).collect();
         rows.sort_by_key(|row| row.1);
         assert_eq!(oldest_first(store, key), Vec::from_iter(rows.into_iter().map(values)));
     }
@@ -48,7 +48,8 @@ fn check(store: &Store, model: &[Row]) {
 
 #[test]
 fn updates_preserve_row_order_on_all_replicas() {
-    let (catalog, mut random) = (catalog(), SmallRng::seed_from_u64(1));
+    let catalog = catalog();
+    let mut random = SmallRng::seed_from_u64(1);
     let [mut leader, mut follower] = [(); 2].map(|()| Store::new(catalog.clone()));
     let mut model: Vec<Row> = Vec::new();
     for _ in 0..300 {
@@ -76,7 +77,9 @@ fn updates_preserve_row_order_on_all_replicas() {
             model = next;
         }
         follower.apply(&leader.take_effects()).unwrap();
-        [&leader, &follower].into_iter().for_each(|store| check(store, &model));
+        for store in [&leader, &follower] {
+            check(store, &model);
+        }
     }
 }
 
@@ -84,15 +87,20 @@ fn updates_preserve_row_order_on_all_replicas() {
 fn update_does_not_rewrite_large_runs_of_equal_timestamps() {
     let mut store = Store::new(catalog());
     let row = |number: usize| (0, 0, format!("{number:0100}"));
-    (0..1_000).for_each(|number| dynamic::insert(&mut store, 0, &values(&row(number)), 0).unwrap());
+    for number in 0..1_000 {
+        dynamic::insert(&mut store, 0, &values(&row(number)), 0).unwrap();
+    }
     // Rows with a different timestamp must still keep their order.
     let [first, second, changed] = ["a", "b", "c"].map(|note| (0, -1, note.to_string()));
-    [&first, &second].into_iter().for_each(|row| dynamic::insert(&mut store, 0, &values(row), 0).unwrap());
+    for row in [&first, &second] {
+        dynamic::insert(&mut store, 0, &values(row), 0).unwrap();
+    }
     store.take_effects();
     let change = |old, new| RowChange { old: image(&store, old), new: Some(image(&store, new)) };
-    let (old, new) = (row(0), row(1_000));
+    let old = row(0);
+    let new = row(1_000);
     let changes = [change(&old, &new), change(&first, &changed)];
     dynamic::change_rows(&mut store, 0, &changes).unwrap();
     assert!(store.take_effects().len() < 400);
-    check(&store, &Vec::from_iter((1..=1_000).map(row).chain([changed, second])));
+    check(&store, &(1..=1_000).map(row).chain([changed, second]).collect::<Vec<_>>());
 }

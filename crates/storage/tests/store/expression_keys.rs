@@ -37,20 +37,23 @@ fn unique_expression_index_matches_brute_force() {
              PARTITION TABLE t ON COLUMN k;"
         );
         let [plain, indexed] = [text.clone(), text + INDEX].map(|text| Arc::new(ddl::parse(&text).unwrap()));
-        let (mut store, mut random) = (Store::new(indexed.clone()), SmallRng::seed_from_u64(seed));
+        let mut store = Store::new(indexed.clone());
+        let mut random = SmallRng::seed_from_u64(seed);
         let image = |row: &[Value]| {
             let mut image = RowBuf::default();
             encode_row(indexed.table(0), row, 0, &mut image.fixed, &mut image.tail).unwrap();
             image
         };
-        let (mut rows, mut rejections) = (Vec::<Vec<Value>>::new(), 0);
+        let mut rows = Vec::<Vec<Value>>::new();
+        let mut rejections = 0;
         for n in 0..600 {
             let name = [Value::Null, "a".into(), "A".into(), "ab".into()][random.random_range(0..4)].clone();
             let state = [Value::Null, Value::TinyInt(0), Value::TinyInt(1), Value::TinyInt(2)]
                 [random.random_range(0..4)]
             .clone();
             let mut new = vec![Value::Integer(n % 2), Value::Integer(n), Value::Timestamp(7), name, state];
-            let (mut after, mark) = (rows.clone(), store.mark());
+            let mut after = rows.clone();
+            let mark = store.mark();
             let is_accepted = if random.random_range(0..12) < rows.len() {
                 let old = after.swap_remove(random.random_range(0..rows.len()));
                 new[..2].clone_from_slice(&old[..2]);

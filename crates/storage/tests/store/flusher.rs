@@ -27,7 +27,8 @@ pub(crate) fn sections(snapshot: &ReadSnapshot, flush: &Flush) -> Vec<(u32, Vec<
 
 impl Flusher {
     pub(crate) fn new(seed: u64) -> Flusher {
-        let (random, cache) = (SmallRng::seed_from_u64(seed), SegmentCache::new(4 << 20));
+        let random = SmallRng::seed_from_u64(seed);
+        let cache = SegmentCache::new(4 << 20);
         Flusher { random, disk: MemoryDisk::default(), cache, pending: Vec::new() }
     }
 

@@ -22,7 +22,9 @@ CREATE VIEW alert_stats (card, n, kinds, total, last) AS
 
 fn row(fixed: &[&[u8]], tail: &[Option<&[u8]>]) -> RowBuf {
     let mut row = RowBuf { fixed: fixed.concat(), tail: Vec::new() };
-    tail.iter().for_each(|value| row.push_tail(*value));
+    for value in tail.iter() {
+        row.push_tail(*value);
+    }
     row
 }
 

@@ -29,7 +29,8 @@ struct Pair {
 impl Pair {
     fn new(seed: u64) -> Pair {
         let catalog = generate::catalog();
-        let (ring, partition) = (Arc::new(Ring::new(PARTITIONS)), (seed % u64::from(PARTITIONS)) as u16);
+        let ring = Arc::new(Ring::new(PARTITIONS));
+        let partition = (seed % u64::from(PARTITIONS)) as u16;
         let mut guarded = Store::new(catalog.clone());
         guarded.set_partition(ring.clone(), partition);
         let unguarded = Store::new(catalog.clone());

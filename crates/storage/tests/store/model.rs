@@ -145,9 +145,10 @@ impl Model {
     pub(crate) fn view_rows(&self, view: TableId) -> Result<Vec<Vec<Value>>, WriteError> {
         let TableKind::View(definition) = &self.def(view).kind else { panic!("not a view") };
         let source = self.def(definition.source);
-        let rows = match source.is_stream() {
-            true => self.tables[usize::from(definition.source)].appended.iter().map(|(_, row)| row).collect(),
-            false => self.rows(definition.source).iter().collect::<Vec<_>>(),
+        let rows = if source.is_stream() {
+            self.tables[usize::from(definition.source)].appended.iter().map(|(_, row)| row).collect()
+        } else {
+            self.rows(definition.source).iter().collect::<Vec<_>>()
         };
         let mut groups: BTreeMap<Vec<u8>, Group> = BTreeMap::new();
         if definition.groups.is_empty() {
@@ -259,7 +260,9 @@ fn view_row(view: &ViewDef, group: Vec<Value>, rows: &[Vec<Value>]) -> Option<Ve
 }
 
 fn sum(values: impl Iterator<Item = Value>) -> Option<Value> {
-    let (mut integers, mut floats, mut decimals) = (None::<i128>, None::<f64>, None::<(i128, i128)>);
+    let mut integers = None::<i128>;
+    let mut floats = None::<f64>;
+    let mut decimals = None::<(i128, i128)>;
     const SPLIT: i128 = 10i128.pow(30);
     for value in values {
         match value {

@@ -74,7 +74,8 @@ fn changed(catalog: &Catalog, statement: &str) -> Arc<Catalog> {
 impl Run {
     fn new(seed: u64) -> Run {
         let catalog = Arc::new(ddl::parse(DDL).expect("valid DDL"));
-        let (store, follower) = (Store::new(catalog.clone()), Store::new(catalog));
+        let store = Store::new(catalog.clone());
+        let follower = Store::new(catalog);
         Run { random: SmallRng::seed_from_u64(seed), store, follower, flusher: None }
     }
 
@@ -139,7 +140,9 @@ impl Run {
             let mark = self.store.mark();
             self.write();
             if self.random.random_range(0..5) == 0 {
-                (0..3).for_each(|_| self.write());
+                for _ in 0..3 {
+                    self.write();
+                }
                 self.store.rollback_to(mark);
             }
         }
@@ -202,14 +205,17 @@ impl Run {
         }
         let mut expected = copy(&self.store);
         expected.change_catalog(&after, NOW_US).expect("all rows convert");
-        let (digest, mark) = (self.store.state_digest(), self.store.mark());
+        let digest = self.store.state_digest();
+        let mark = self.store.mark();
         let changed = self.store.change_catalog_prepared(&after, NOW_US, &mut preparation);
         changed.expect("all rows convert");
         assert_eq!(self.store.state_digest(), expected.state_digest(), "{statement}");
         assert_eq!(self.store.catalog(), &after);
         let is_undone = self.random.random();
         if is_undone {
-            (0..30).for_each(|_| self.write());
+            for _ in 0..30 {
+                self.write();
+            }
             self.store.rollback_to(mark);
             assert_eq!(self.store.state_digest(), digest, "state differs after rolling back {statement}");
             // A preparation that was already used is ignored.
@@ -230,7 +236,8 @@ impl Run {
     /// Checks that every index returns the same rows as a freshly built one.
     fn check_indexes(&self) {
         use std::ops::Bound::Unbounded;
-        let (catalog, fresh) = (self.store.catalog(), copy(&self.store));
+        let catalog = self.store.catalog();
+        let fresh = copy(&self.store);
         for (id, table) in (0..).zip(&catalog.tables).filter(|(_, table)| !table.is_view()) {
             for index in 0..table.indexes.len() + table.uniques.len() {
                 let rows = |store: &Store| {
@@ -259,7 +266,8 @@ fn prepared_change_matches_direct_change() {
 #[test]
 fn prepared_change_of_tiered_tables_matches_direct_change() {
     for (seed, statement) in (0..32).zip(CHANGES.iter().cycle()) {
-        let (mut run, mut flusher) = (Run::new(seed), Flusher::new(seed));
+        let mut run = Run::new(seed);
+        let mut flusher = Flusher::new(seed);
         let catalog = changed(run.store.catalog(), "DROP VIEW sums; DROP VIEW per_s; DROP INDEX keyed_n");
         run.store.change_catalog(&catalog, NOW_US).unwrap();
         run.work(150);
@@ -306,7 +314,8 @@ fn incompatible_row_fails_catch_up_or_transaction() {
                 for _ in 0..snapshots_after {
                     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Err(error));
                 }
-                let (digest, effects) = (store.state_digest(), store.effect_bytes());
+                let digest = store.state_digest();
+                let effects = store.effect_bytes();
                 assert_eq!(store.change_catalog_prepared(&after, NOW_US, &mut preparation), Err(error));
                 assert_eq!((store.state_digest(), store.effect_bytes()), (digest, effects));
                 assert_ne!(store.catalog(), &after);
@@ -382,7 +391,9 @@ fn detects_changes_to_out_of_line_rows() {
         record::encode_row(&definition, &values, 0, &mut row.fixed, &mut row.tail).expect("a row");
         row
     };
-    (0..9).for_each(|k| store.insert(0, row(k, 1).as_ref()).expect("a new row"));
+    for k in 0..9 {
+        store.insert(0, row(k, 1).as_ref()).expect("a new row");
+    }
     let after = changed(store.catalog(), "ALTER TABLE t ADD COLUMN s VARCHAR(9) DEFAULT 's'");
     let mut preparation = Preparation::new(store.catalog(), &after, 0).expect("the change needs preparation");
     assert_eq!(preparation.catch_up(store.freeze(), &mut || ()), Ok(9));
@@ -406,7 +417,8 @@ fn adds_column_without_snapshot_during_writes() {
     );
     let after = changed(&before, "ALTER TABLE t ADD COLUMN c BIGINT DEFAULT 3");
     for steps in 0..30 {
-        let (mut store, mut random) = (Store::new(before.clone()), SmallRng::seed_from_u64(steps));
+        let mut store = Store::new(before.clone());
+        let mut random = SmallRng::seed_from_u64(steps);
         let mut write = |store: &mut Store| {
             let row = [
                 Value::Integer(random.random_range(0..4_000)),
@@ -417,7 +429,9 @@ fn adds_column_without_snapshot_during_writes() {
                 _ => dynamic::upsert(store, 0, &row, &[], NOW_US).unwrap(),
             }
         };
-        (0..4_000).for_each(|_| write(&mut store));
+        for _ in 0..4_000 {
+            write(&mut store);
+        }
         let mut preparation = Preparation::new(&before, &after, NOW_US).unwrap();
         assert!(!preparation.needs_snapshots() && preparation.start_tracking(&mut store));
         let only_written = RowCounts { unlisted: 0, ..RowCounts::ALL };
@@ -427,7 +441,9 @@ fn adds_column_without_snapshot_during_writes() {
             let left = preparation.copy_written(&mut store, RowCounts { written: count, unlisted: count });
             let left = left.map(|left| left.written + left.unlisted).unwrap();
             assert!((step > 0 || left > 1_000) && (step != 27 || left == 0), "{left} after step {step}");
-            (0..150).for_each(|_| write(&mut store));
+            for _ in 0..150 {
+                write(&mut store);
+            }
         }
         let mut expected = copy(&store);
         expected.change_catalog(&after, NOW_US).unwrap();

@@ -159,7 +159,8 @@ impl Workload {
     }
 
     fn transaction(&mut self) {
-        let (mark, before) = (self.store.mark(), self.model.clone());
+        let mark = self.store.mark();
+        let before = self.model.clone();
         for _ in 0..self.random.random_range(1..12) {
             self.change();
         }

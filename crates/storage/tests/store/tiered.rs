@@ -35,7 +35,8 @@ fn new_store() -> Store {
 }
 
 fn row(store: &Store, k: &str, at: i64, n: i64, s: &str) -> RowBuf {
-    let (values, mut row) = ([k.into(), Value::Timestamp(at), Value::BigInt(n), s.into()], RowBuf::default());
+    let values = [k.into(), Value::Timestamp(at), Value::BigInt(n), s.into()];
+    let mut row = RowBuf::default();
     record::encode_row(store.catalog().table(EVENTS), &values, 0, &mut row.fixed, &mut row.tail).unwrap();
     row
 }
@@ -84,7 +85,8 @@ fn newest(store: &Store, index: Option<usize>, key: &str, until_us: i64) -> Vec<
 }
 
 fn visited<'a>(store: &'a Store, text: &str, until_us: i64) -> Vec<RowRef<'a>> {
-    let (history, mut rows) = (store.history_bytes(EVENTS, &key(text)).up_to(until_us), Vec::new());
+    let history = store.history_bytes(EVENTS, &key(text)).up_to(until_us);
+    let mut rows = Vec::new();
     let mut push = |row| {
         rows.push(row);
         true
@@ -96,8 +98,10 @@ fn visited<'a>(store: &'a Store, text: &str, until_us: i64) -> Vec<RowRef<'a>> {
 
 /// Applies the same random writes to a tiered and an untiered store, and compares their reads.
 fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
-    let (mut random, mut flusher) = (SmallRng::seed_from_u64(seed), Flusher::new(seed));
-    let (mut memory, mut tiered) = (new_store(), new_store());
+    let mut random = SmallRng::seed_from_u64(seed);
+    let mut flusher = Flusher::new(seed);
+    let mut memory = new_store();
+    let mut tiered = new_store();
     let text = |random: &mut SmallRng| texts[random.random_range(0..texts.len())];
     for now in (0..steps).map(|step| 4 * step) {
         let marks = (memory.mark(), tiered.mark());
@@ -105,7 +109,8 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
             let table = if random.random_ratio(1, 5) { DECISIONS } else { EVENTS };
             let old = random.random_ratio(1, 4).then(|| memory.scan(table).choose(&mut random)).flatten();
             let old = old.map(|row| row.row().to_buf());
-            let (at, n) = (now - random.random_range(0..30), random.random_range(1..4));
+            let at = now - random.random_range(0..30);
+            let n = random.random_range(1..4);
             let new = row(&memory, text(&mut random), at, n, text(&mut random));
             let [expected, found] = [&mut memory, &mut tiered].map(|store| match &old {
                 Some(old) => dynamic::delete_row(store, table, old.as_ref()),
@@ -121,7 +126,8 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
         tiered.release_to(tiered.mark());
         assert_eq!(tiered.take_effects(), memory.take_effects());
         for index in [None, Some(1)] {
-            let (key, until_us) = (text(&mut random), now - random.random_range(0..20));
+            let key = text(&mut random);
+            let until_us = now - random.random_range(0..20);
             let edges_us = [now / 4 - random.random_range(0..9), until_us];
             assert_eq!(total(&tiered, index, key, edges_us), total(&memory, index, key, edges_us));
             assert!(newest(&tiered, index, key, until_us) == newest(&memory, index, key, until_us));
@@ -146,26 +152,33 @@ fn compare_with_memory(seed: u64, texts: &[&str], steps: i64, writes: usize) {
 
 #[test]
 fn timelines_and_totals_do_not_depend_on_residency() {
-    (0..2).for_each(|seed| compare_with_memory(seed, &["a", "a", "a", "b"], 200, 14));
+    for seed in 0..2 {
+        compare_with_memory(seed, &["a", "a", "a", "b"], 200, 14);
+    }
 }
 
 #[test]
 fn keys_beyond_the_disk_limit_are_supported() {
-    let (long, longer) = ("b".repeat(5000), "b".repeat(70_000));
+    let long = "b".repeat(5000);
+    let longer = "b".repeat(70_000);
     compare_with_memory(1, &["a", "b", "c", "d", &long, &longer], 40, 3);
 }
 
 #[test]
 fn sweep_finds_exactly_the_expired_disk_rows() {
     for table in [EVENTS, DECISIONS] {
-        let (mut store, mut flusher, mut cursor) = (new_store(), Flusher::new(3), DiskSweep::default());
-        let (mut random, mut expired) = (SmallRng::seed_from_u64(3), 0);
+        let mut store = new_store();
+        let mut flusher = Flusher::new(3);
+        let mut cursor = DiskSweep::default();
+        let mut random = SmallRng::seed_from_u64(3);
+        let mut expired = 0;
         for now in 0..200 {
-            (0..4).for_each(|n| {
+            for n in 0..4 {
                 insert(&mut store, table, &format!("{now}.{n}"), now + random.random_range(-9..40))
-            });
+            }
             flusher.step(&mut store);
-            let (mark, mut has_more) = (store.mark(), true);
+            let mark = store.mark();
+            let mut has_more = true;
             while has_more {
                 let rows;
                 (rows, has_more) = store.sweep_disk(table, &mut cursor, now, 3);
@@ -186,8 +199,11 @@ fn sweep_finds_exactly_the_expired_disk_rows() {
 
 /// Returns a store with 2,000 disk rows, at consecutive times and in `keys` keys.
 fn spilled_events(keys: i64) -> (Store, Flusher) {
-    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
-    (0..2000).for_each(|at| insert(&mut store, EVENTS, &(at % keys).to_string(), at));
+    let mut store = new_store();
+    let mut flusher = Flusher::new(0);
+    for at in 0..2000 {
+        insert(&mut store, EVENTS, &(at % keys).to_string(), at);
+    }
     flusher.spill(&mut store);
     (store, flusher)
 }
@@ -198,7 +214,8 @@ fn delete(store: &mut Store, at: i64) {
 
 #[test]
 fn rollbacks_do_not_starve_expiry() {
-    let ((mut store, _), mut cursor) = (spilled_events(1), DiskSweep::default());
+    let (mut store, _) = spilled_events(1);
+    let mut cursor = DiskSweep::default();
     for step in 0..100 {
         for row in store.sweep_disk(EVENTS, &mut cursor, 1000, 10).0 {
             assert!(store.expire(EVENTS, row.as_ref()).unwrap());
@@ -213,10 +230,12 @@ fn rollbacks_do_not_starve_expiry() {
 #[test]
 fn scattered_updates_do_not_pin_whole_histories() {
     let (mut store, flusher) = spilled_events(10);
-    let changes = Vec::from_iter((1000..1010).map(|at| {
-        let [old, new] = [1, 2].map(|n| row(&store, &(at % 10).to_string(), at, n, "secret"));
-        dynamic::RowChange { old, new: Some(new) }
-    }));
+    let changes: Vec<_> = (1000..1010)
+        .map(|at| {
+            let [old, new] = [1, 2].map(|n| row(&store, &(at % 10).to_string(), at, n, "secret"));
+            dynamic::RowChange { old, new: Some(new) }
+        })
+        .collect();
     dynamic::change_rows(&mut store, EVENTS, &changes).unwrap();
     assert!(flusher.cache.stats().bytes < 10 * 500, "{:?}", flusher.cache.stats());
 }
@@ -224,8 +243,11 @@ fn scattered_updates_do_not_pin_whole_histories() {
 #[test]
 fn bulk_deletes_read_segments_and_later_reads_skip_them() {
     let (mut store, flusher) = spilled_events(1);
-    let (kept, reads) = ([1500, 1499, 1497, 700], flusher.disk.reads());
-    (0..2000).filter(|at| !kept.contains(at)).for_each(|at| delete(&mut store, at));
+    let kept = [1500, 1499, 1497, 700];
+    let reads = flusher.disk.reads();
+    for at in (0..2000).filter(|at| !kept.contains(at)) {
+        delete(&mut store, at);
+    }
     assert!(flusher.disk.reads() - reads < 2500, "{}", flusher.disk.reads() - reads);
     let times = visited(&store, "0", 2000).into_iter().map(|row| row.integer(0, 8));
     assert_eq!((Vec::from_iter(times), total(&store, None, "0", [0, 2000])), (kept.repeat(2), 4));
@@ -238,7 +260,9 @@ fn bulk_deletes_read_segments_and_later_reads_skip_them() {
 #[test]
 fn cached_rows_are_compact() {
     let (store, flusher) = spilled_events(5);
-    (0..5).for_each(|k| assert_eq!(store.history_bytes(EVENTS, &key(&k.to_string())).len(), 400));
+    for k in 0..5 {
+        assert_eq!(store.history_bytes(EVENTS, &key(&k.to_string())).len(), 400);
+    }
     assert!(flusher.cache.stats().bytes < store.memory()[0].disk_bytes + 8 * 2000);
 }
 
@@ -254,8 +278,11 @@ fn flush_builds_a_new_index() {
 #[test]
 fn new_ttl_applies_before_the_next_flush() {
     let catalog = ddl::parse(&DDL.replace("USING TTL 1 SECONDS ON COLUMN at", "")).unwrap();
-    let (mut store, mut cursor) = (Store::new(catalog.into()), DiskSweep::default());
-    (0..20).for_each(|at| insert(&mut store, EVENTS, &format!("{}", at % 7), at));
+    let mut store = Store::new(catalog.into());
+    let mut cursor = DiskSweep::default();
+    for at in 0..20 {
+        insert(&mut store, EVENTS, &format!("{}", at % 7), at);
+    }
     Flusher::new(0).spill(&mut store);
     store.change_catalog(new_store().catalog(), 0).unwrap();
     let found = (0..4).flat_map(|_| store.sweep_disk(EVENTS, &mut cursor, 8, 5).0);
@@ -264,10 +291,14 @@ fn new_ttl_applies_before_the_next_flush() {
 
 #[test]
 fn cache_is_bounded_and_survives_flushes() {
-    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
-    (0..5000).for_each(|at| insert(&mut store, EVENTS, if at < 10 { "small" } else { "large" }, at));
+    let mut store = new_store();
+    let mut flusher = Flusher::new(0);
+    for at in 0..5000 {
+        insert(&mut store, EVENTS, if at < 10 { "small" } else { "large" }, at);
+    }
     assert_eq!(total(&store, None, "large", [999, 4999]), 4000);
-    let (handle, all) = (store.read_ahead().clone(), i64::MIN..=i64::MAX);
+    let handle = store.read_ahead().clone();
+    let all = i64::MIN..=i64::MAX;
     flusher.spill(&mut store);
     assert_eq!((store.memory()[0].disk_rows, store.memory()[0].copied_bytes()), (5000, 0));
     assert_eq!(store.uncached_times(EVENTS, &"large".into(), 0..=5000), Some(5000..=5000));
@@ -294,8 +325,11 @@ fn cache_is_bounded_and_survives_flushes() {
 #[test]
 fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
     for (capacity_bytes, is_kept) in [(1 << 20, true), (100, false)] {
-        let (mut store, mut flusher) = (new_store(), Flusher::new(0));
-        (0..500).for_each(|at| insert(&mut store, EVENTS, "a", at));
+        let mut store = new_store();
+        let mut flusher = Flusher::new(0);
+        for at in 0..500 {
+            insert(&mut store, EVENTS, "a", at);
+        }
         assert_eq!(total(&store, None, "a", [0, 499]), 499);
         flusher.cache.set_capacity(capacity_bytes);
         flusher.spill(&mut store);
@@ -306,8 +340,11 @@ fn totals_of_disk_rows_are_limited_by_the_cache_capacity() {
 
 #[test]
 fn failed_disk_read_is_an_error_and_changes_nothing() {
-    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
-    [EVENTS, DECISIONS].into_iter().for_each(|table| insert(&mut store, table, "a", 1));
+    let mut store = new_store();
+    let mut flusher = Flusher::new(0);
+    for table in [EVENTS, DECISIONS] {
+        insert(&mut store, table, "a", 1);
+    }
     flusher.spill(&mut store);
     let before = (store.state_digest(), store.mark());
     let operations: [fn(&mut Store); 9] = [
@@ -336,7 +373,9 @@ fn row_id_of_a_disk_row_follows_updates() {
     let mut store = new_store();
     insert(&mut store, DECISIONS, "a", 1);
     Flusher::new(0).spill(&mut store);
-    let (id, mark, before) = (store.find(DECISIONS, &key("a")).unwrap(), store.mark(), store.freeze());
+    let id = store.find(DECISIONS, &key("a")).unwrap();
+    let mark = store.mark();
+    let before = store.freeze();
     for new in [row(&store, "a", 2, 2, ""), row(&store, "b", 3, 3, "")] {
         store.update(DECISIONS, id, new.as_ref()).unwrap();
         assert_eq!((store.row(DECISIONS, id), store.count(DECISIONS)), (new.as_ref(), 1));
@@ -359,7 +398,8 @@ fn deleted_and_dropped_data_leaves_the_disk() {
         |store| alter(store, "CREATE UNIQUE INDEX u ON events (k, n)"),
     ];
     for change in changes {
-        let (mut store, mut flusher) = (new_store(), Flusher::new(0));
+        let mut store = new_store();
+        let mut flusher = Flusher::new(0);
         insert(&mut store, EVENTS, "a", 1);
         let mut has_secret = |store: &mut Store| {
             flusher.spill(store);
@@ -377,8 +417,11 @@ fn deleted_and_dropped_data_leaves_the_disk() {
 
 /// Returns a store with two flushes and two layout versions, and its sections and disk entries as text.
 fn golden_store() -> (Store, String) {
-    let (mut store, mut flusher) = (new_store(), Flusher::new(0));
-    [EVENTS, EVENTS, DECISIONS].into_iter().for_each(|table| insert(&mut store, table, "a", 1));
+    let mut store = new_store();
+    let mut flusher = Flusher::new(0);
+    for table in [EVENTS, EVENTS, DECISIONS] {
+        insert(&mut store, table, "a", 1);
+    }
     flusher.spill(&mut store);
     insert(&mut store, EVENTS, "a", 1);
     flusher.without_reads(|| alter(&mut store, "ALTER TABLE events ADD COLUMN c SMALLINT DEFAULT 7"));

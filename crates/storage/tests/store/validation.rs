@@ -47,7 +47,8 @@ fn every_write_is_validated() {
 
 #[test]
 fn new_constraint_covers_rows_on_disk_but_not_replay() {
-    let (mut leader, mut follower) = (store(""), store("CHECK (n <> 0)"));
+    let mut leader = store("");
+    let mut follower = store("CHECK (n <> 0)");
     leader.insert(0, row(&[1, 0])).unwrap();
     follower.apply(&leader.take_effects()).unwrap();
     assert_eq!(follower.count(0), 1);

@@ -72,9 +72,10 @@ pub struct RequestError(String);
 impl From<reqwest::Error> for RequestError {
     fn from(error: reqwest::Error) -> RequestError {
         let error = error.without_url();
-        let cause = match error.is_connect() && error.is_timeout() {
-            true => "the connection attempt timed out".to_string(),
-            false => root_cause(&error),
+        let cause = if error.is_connect() && error.is_timeout() {
+            "the connection attempt timed out".to_string()
+        } else {
+            root_cause(&error)
         };
         match error.proxy_url() {
             Some(proxy) => RequestError(format!("proxy {}: {cause}", proxy.origin().ascii_serialization())),
@@ -162,7 +163,8 @@ impl PostClient {
     pub async fn post(&self, headers: &[(&str, &str)], body: String) -> Result<Response, RequestError> {
         let request = self.client.post(self.url.clone()).body(body);
         let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-        let (mut response, mut bytes) = (request.send().await?, 0);
+        let mut response = request.send().await?;
+        let mut bytes = 0;
         while bytes < Self::DRAINED_BYTES_MAX
             && let Ok(Some(chunk)) = response.chunk().await
         {

@@ -83,7 +83,8 @@ fn unresponsive_server_times_out() {
 #[test]
 fn tls_requires_trusted_ca() {
     let directory = tempfile::tempdir().unwrap();
-    let (chain, private) = (directory.path().join("server.pem"), directory.path().join("server.key"));
+    let chain = directory.path().join("server.pem");
+    let private = directory.path().join("server.key");
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new(["127.0.0.1".to_string()]).unwrap().self_signed(&key).unwrap();
     std::fs::write(&chain, certificate.pem()).unwrap();

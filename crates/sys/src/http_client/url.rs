@@ -44,11 +44,13 @@ impl FromStr for Url {
         if authority.as_str().contains('@') {
             return Err(UrlError::User);
         }
-        let port = match authority.as_str() == authority.host() {
-            true => default_port(is_https),
-            false => authority.port_u16().ok_or(UrlError::Malformed)?,
+        let port = if authority.as_str() == authority.host() {
+            default_port(is_https)
+        } else {
+            authority.port_u16().ok_or(UrlError::Malformed)?
         };
-        let (host, path) = (authority.host().to_string(), uri.path().to_string());
+        let host = authority.host().to_string();
+        let path = uri.path().to_string();
         Ok(Url { is_https, host, port, path, query: uri.query().unwrap_or_default().to_string() })
     }
 }
@@ -72,9 +74,10 @@ impl Url {
 
     /// Returns the value of the `Host` header.
     pub fn authority(&self) -> String {
-        match self.port == default_port(self.is_https) {
-            true => self.host.clone(),
-            false => format!("{}:{}", self.host, self.port),
+        if self.port == default_port(self.is_https) {
+            self.host.clone()
+        } else {
+            format!("{}:{}", self.host, self.port)
         }
     }
 

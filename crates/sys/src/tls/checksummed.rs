@@ -37,7 +37,9 @@ impl<S> Checksummed<S> {
         let Some((mut header, rest)) = self.input.split_at_checked(HEADER_BYTES) else {
             return Ok(HEADER_BYTES - self.input.len());
         };
-        let (length, complement, crc) = (header.get_u32_le(), header.get_u32_le(), header.get_u32_le());
+        let length = header.get_u32_le();
+        let complement = header.get_u32_le();
+        let crc = header.get_u32_le();
         if length != !complement || !(1..=CHUNK_BYTES_MAX).contains(&(length as usize)) {
             return Err(checksum_mismatch());
         }
@@ -45,7 +47,8 @@ impl<S> Checksummed<S> {
         if crc32c::crc32c_append(self.input_crc, data) != crc {
             return Err(checksum_mismatch());
         }
-        (self.input_crc, self.verified_bytes) = (crc, data.len());
+        self.input_crc = crc;
+        self.verified_bytes = data.len();
         self.input.advance(HEADER_BYTES);
         Ok(0)
     }
@@ -146,8 +149,9 @@ mod tests {
         let sent: Vec<u8> = (0..2 * CHUNK_BYTES_MAX + 5).map(|at| (at % 251) as u8).collect();
         for capacity in [7, 5_000, 1 << 20] {
             let (near, far) = duplex(capacity);
-            let (mut near, mut far, mut received) =
-                (Checksummed::new(near), Checksummed::new(far), Vec::new());
+            let mut near = Checksummed::new(near);
+            let mut far = Checksummed::new(far);
+            let mut received = Vec::new();
             let send = async { near.write_all(&sent).await.and(near.shutdown().await) };
             tokio::try_join!(send, far.read_to_end(&mut received)).unwrap();
             assert!(received == sent);
@@ -160,7 +164,8 @@ mod tests {
         writer.write_all(b"first").await.unwrap();
         writer.write_all(b"second").await.unwrap();
         for bit in 0..8 * writer.socket.len() {
-            let (mut wire, mut received) = (writer.socket.clone(), Vec::new());
+            let mut wire = writer.socket.clone();
+            let mut received = Vec::new();
             wire[bit / 8] ^= 1 << (bit % 8);
             let error = Checksummed::new(&wire[..]).read_to_end(&mut received).await.unwrap_err();
             assert_eq!(error.kind(), ErrorKind::InvalidData);

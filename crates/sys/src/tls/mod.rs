@@ -54,10 +54,10 @@ pub fn server_config(
     provider
         .key_provider
         .load_private_key(private_key.clone_key())
-        .map_err(|e| TlsFault::Key(e.to_string()).in_file(key))?;
+        .map_err(|error| TlsFault::Key(error.to_string()).in_file(key))?;
     let builder = ServerConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13, &TLS12])
-        .map_err(|e| TlsFault::Setup(e.to_string()).in_file(certificate))?;
+        .map_err(|error| TlsFault::Setup(error.to_string()).in_file(certificate))?;
     let builder = match clients {
         ClientCertificates::None => builder.with_no_client_auth(),
         ClientCertificates::Optional { authorities } => {
@@ -67,7 +67,7 @@ pub fn server_config(
             builder.with_client_cert_verifier(verifier(authorities, provider, false)?)
         }
     };
-    let config = builder.with_single_cert(chain, private_key).map_err(|e| match e {
+    let config = builder.with_single_cert(chain, private_key).map_err(|error| match error {
         rustls::Error::InconsistentKeys(_) => {
             TlsFault::KeyMismatch { key: key.to_owned() }.in_file(certificate)
         }
@@ -87,24 +87,25 @@ pub fn mutual_client_config(
     certificate: &Path,
     key: &Path,
 ) -> Result<Arc<ClientConfig>, TlsError> {
-    let (chain, private_key) = (pem::certificates(certificate)?, pem::private_key(key)?);
+    let chain = pem::certificates(certificate)?;
+    let private_key = pem::private_key(key)?;
     let config = client_builder(authorities)?.with_client_auth_cert(chain, private_key);
-    config.map(Arc::new).map_err(|e| TlsFault::Key(e.to_string()).in_file(key))
+    config.map(Arc::new).map_err(|error| TlsFault::Key(error.to_string()).in_file(key))
 }
 
 fn client_builder(authorities: &Path) -> Result<ConfigBuilder<ClientConfig, WantsClientCert>, TlsError> {
     let roots = roots(authorities)?;
     let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_protocol_versions(&[&TLS13, &TLS12])
-        .map_err(|e| TlsFault::Setup(e.to_string()).in_file(authorities))?;
+        .map_err(|error| TlsFault::Setup(error.to_string()).in_file(authorities))?;
     Ok(builder.with_root_certificates(roots))
 }
 
 fn roots(authorities: &Path) -> Result<RootCertStore, TlsError> {
     let mut roots = RootCertStore::empty();
     for (index, certificate) in pem::certificates(authorities)?.into_iter().enumerate() {
-        roots.add(certificate).map_err(|e| {
-            TlsFault::Certificate { number: index + 1, reason: e.to_string() }.in_file(authorities)
+        roots.add(certificate).map_err(|error| {
+            TlsFault::Certificate { number: index + 1, reason: error.to_string() }.in_file(authorities)
         })?;
     }
     Ok(roots)

@@ -100,7 +100,8 @@ fn can_connect(
 fn handshakes_need_the_right_certificates() {
     let files = files();
     let untrusted = authority();
-    let (own, other) = (Some(&files.authority), Some(&untrusted));
+    let own = Some(&files.authority);
+    let other = Some(&untrusted);
     let authorities = files.client_ca.as_path();
     for use_tls12 in [false, true] {
         for (clients, none_works, own_works, other_works) in [
@@ -137,7 +138,9 @@ fn errors_name_the_file() {
     let error = |certificate: &Path, key: &Path, clients| {
         server_config(certificate, key, clients).unwrap_err().to_string()
     };
-    let (certificate, key, garbage) = (&*files.certificate, &*files.key, &*files.garbage);
+    let certificate = &*files.certificate;
+    let key = &*files.key;
+    let garbage = &*files.garbage;
     assert!(error(garbage, key, none).ends_with("garbage.pem: no CERTIFICATE found (expected PEM)"));
     assert!(error(certificate, garbage, none).contains("garbage.pem: no PRIVATE KEY"));
     assert!(error(certificate, certificate, none).contains("server.pem: no PRIVATE KEY"));

@@ -27,7 +27,8 @@ pub(super) fn resolve(workspace: &Workspace) -> Result<Graph> {
 }
 
 fn parse(tree: &str) -> Result<Graph> {
-    let (mut graph, mut ancestors) = (Graph::new(), Vec::<Crate>::new());
+    let mut graph = Graph::new();
+    let mut ancestors = Vec::<Crate>::new();
     for line in tree.lines() {
         let (depth, package) =
             parse_line(line).with_context(|| format!("unexpected output from cargo tree: {line}"))?;
@@ -48,7 +49,8 @@ fn parse_line(line: &str) -> Option<(usize, Crate)> {
     // Older manifests separate alternatives with a slash.
     let license = fields.next()?.split('/').map(str::trim).collect::<Vec<_>>().join(" OR ");
     let mut words = fields.next()?.split(' ');
-    let (name, version) = (words.next()?.into(), words.next()?.strip_prefix('v')?.into());
+    let name = words.next()?.into();
+    let version = words.next()?.strip_prefix('v')?.into();
     Some((depth, Crate { name, version, license, is_workspace_member: words.next().is_some() }))
 }
 

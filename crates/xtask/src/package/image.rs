@@ -26,7 +26,8 @@ const FILES: [(&str, &str); 5] = [
 
 /// Builds the image and returns its file name. `libraries` lists Debian packages in `Depends` format.
 pub(super) fn build(release: &Release<'_>, libraries: &str) -> Result<String> {
-    let (tree, layout) = (release.staging.join("image"), release.staging.join("layout"));
+    let tree = release.staging.join("image");
+    let layout = release.staging.join("layout");
     fill(release, libraries, &tree)?;
     let layer = release.staging.join("layer.tar");
     let mut tar = release.tar(0);
@@ -88,7 +89,8 @@ fn write_index(layout: &Path, config: &Blob, layer: &Blob) -> Result<()> {
     write(&layout.join("index.json"), &index)?;
     write(&layout.join("oci-layout"), r#"{"imageLayoutVersion":"1.0.0"}"#)?;
     // `docker load` reads `manifest.json`.
-    let (config, layer) = (&config.path, &layer.path);
+    let config = &config.path;
+    let layer = &layer.path;
     let docker =
         format!(r#"[{{"Config":"{config}","RepoTags":["tollgate:{VERSION}"],"Layers":["{layer}"]}}]"#);
     write(&layout.join("manifest.json"), &docker)
@@ -112,7 +114,8 @@ impl Blob {
 
     /// Moves the file into the layout.
     fn from_file(layout: &Path, kind: &str, file: &Path) -> Result<Blob> {
-        let (sum, size) = (sha256(file)?, fs::metadata(file)?.len());
+        let sum = sha256(file)?;
+        let size = fs::metadata(file)?.len();
         let path = format!("blobs/sha256/{sum}");
         fs::create_dir_all(layout.join("blobs/sha256"))?;
         fs::rename(file, layout.join(&path))?;

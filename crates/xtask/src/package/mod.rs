@@ -103,7 +103,8 @@ pub(crate) fn build(
     if staging.exists() {
         fs::remove_dir_all(&staging)?;
     }
-    let (sources, time) = (workspace.root.as_path(), source_time(&workspace.root));
+    let sources = workspace.root.as_path();
+    let time = source_time(&workspace.root);
     let release = Release { sources, output, staging, compression, architecture, time };
     release.stage(workspace, server)?;
     let libraries = debian::libraries(&release)?;

@@ -182,7 +182,8 @@ fn set_type(column: &mut Column, name: &Name, to: DeclaredType) -> Result<(), Dd
             format!("changing {from} to {to} is not supported; add a column and fill it with UPDATE");
         return Err(DdlErrorKind::Unsupported.at(name.at, message));
     }
-    (column.column_type, column.refinement) = (to.storage, to.refinement);
+    column.column_type = to.storage;
+    column.refinement = to.refinement;
     Ok(())
 }
 

@@ -21,8 +21,9 @@ fn has_constraint(table: &TableDef, name: &str) -> bool {
 /// Generates a constraint name as PostgreSQL does: `table_columns_suffix`, numbered if that is taken.
 pub(super) fn generated_name(table: &TableDef, columns: &[usize], suffix: &str) -> String {
     let columns = columns.iter().map(|column| table.columns[*column].name.as_str());
-    let prefix = Vec::from_iter([table.name.as_str()].into_iter().chain(columns)).join("_");
-    let (mut name, mut number) = (format!("{prefix:.100}_{suffix}"), 0);
+    let prefix = [table.name.as_str()].into_iter().chain(columns).collect::<Vec<_>>().join("_");
+    let mut name = format!("{prefix:.100}_{suffix}");
+    let mut number = 0;
     while has_constraint(table, &name) {
         // Skip ahead after a few attempts, so that naming many constraints does not take quadratic time.
         number = if number < 16 { number } else { number.max(table.checks.len()) } + 1;

@@ -104,7 +104,8 @@ impl Builder {
             if let TableKind::Stream { key, topic: published } = &mut table.kind
                 && published.as_ref() == Some(&topic.name)
             {
-                (*key, *published) = (Vec::new(), None);
+                *key = Vec::new();
+                *published = None;
             }
         }
         Ok(())

@@ -66,7 +66,8 @@ impl Source<'_> {
             }
             ExprKind::Literal(kind) => {
                 let value = columns::literal_value(&Literal { kind: kind.clone(), at: expr.at })?;
-                let (value_type, nullable) = (type_of(&value), value == Value::Null);
+                let value_type = type_of(&value);
+                let nullable = value == Value::Null;
                 typed(Expression::Literal(value), value_type, nullable)
             }
             ExprKind::Negate(of) => {
@@ -78,7 +79,8 @@ impl Source<'_> {
                 )
             }
             ExprKind::Arithmetic { op, operands } => {
-                let (left, right) = (self.number(&operands[0])?, self.number(&operands[1])?);
+                let left = self.number(&operands[0])?;
+                let right = self.number(&operands[1])?;
                 let value_type = computed_type(&[left.value_type, right.value_type]);
                 let (left, right, nullable) =
                     (Box::new(left.expression), Box::new(right.expression), left.nullable || right.nullable);
@@ -206,7 +208,8 @@ impl Source<'_> {
         let has_default = values.len().is_multiple_of(2);
         let (value, rest) = values.split_first_mut().expect("the parser requires three arguments");
         let (pairs, default) = rest.as_chunks_mut::<2>();
-        let (mut searches, mut results) = (Vec::new(), Vec::new());
+        let mut searches = Vec::new();
+        let mut results = Vec::new();
         for [search, result] in pairs {
             searches.push(search);
             results.push(result);
@@ -308,7 +311,8 @@ fn coerce_string_literals(values: &mut [&mut Typed]) -> Result<(), DdlError> {
         if let Expression::Literal(literal @ Value::Varchar(_)) = &value.expression {
             let parsed = convert(literal, wanted);
             let parsed = parsed.map_err(|error| DdlError::conversion(value.at, &error))?;
-            (value.expression, value.value_type) = (Expression::Literal(parsed), Some(wanted));
+            value.expression = Expression::Literal(parsed);
+            value.value_type = Some(wanted);
         }
     }
     Ok(())

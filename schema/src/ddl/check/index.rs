@@ -20,7 +20,8 @@ use crate::{
 impl Builder {
     pub(super) fn create_index(&mut self, create: &CreateIndex) -> Result<(), DdlError> {
         if self.catalog.query_view(&create.table.text).is_some() && create.unique.is_none() {
-            let (index, view) = (&create.name.text, &create.table.text);
+            let index = &create.name.text;
+            let view = &create.table.text;
             if self.dialect == Dialect::PostgreSql {
                 return Err(DdlError::at(create.name.at, format!("cannot create an index on view {view}")));
             }

@@ -90,7 +90,9 @@ impl Builder {
             Statement::CreateTable(create) => {
                 let (table, assumed_unique) = self.table(create)?;
                 self.assumed_unique.extend(assumed_unique);
-                create.columns.iter().for_each(|column| self.warn_about_numeric(column));
+                for column in create.columns.iter() {
+                    self.warn_about_numeric(column);
+                }
                 self.add_table(&create.name, table)
             }
             Statement::PartitionTable { table, column } => self.partition_table(table, column),

@@ -27,7 +27,8 @@ pub(in super::super) enum AnyView {
 impl CreateQueryView {
     /// Returns a warning that the view is not materialized, unless it was declared VIRTUAL.
     pub(in super::super) fn warning(&self) -> Option<DdlWarning> {
-        let (name, reason) = (&self.name.text, &self.reason.as_ref()?.message);
+        let name = &self.name.text;
+        let reason = &self.reason.as_ref()?.message;
         let message = format!("view {name} is not materialized and will be computed on every read: {reason}");
         Some(DdlWarning { at: self.name.at, message })
     }
@@ -85,7 +86,8 @@ impl Builder {
     pub(super) fn create_query_view(&mut self, create: &CreateQueryView) -> Result<(), DdlError> {
         let view = self.query_view(create)?;
         self.check_new_table(&create.name)?;
-        let (readers, sources) = (self.view_readers().of(&view.name), sources_of(&view.sql));
+        let readers = self.view_readers().of(&view.name);
+        let sources = sources_of(&view.sql);
         if readers.iter().chain([&view.name]).any(|name| sources.binary_search(name).is_ok()) {
             return Err(DdlError::at(create.name.at, format!("view {} would depend on itself", view.name)));
         }
@@ -114,14 +116,18 @@ impl Builder {
     pub(super) fn view_readers(&mut self) -> &mut Readers {
         self.view_readers.get_or_insert_with(|| {
             let mut readers = Readers::default();
-            self.catalog.query_views.iter().for_each(|view| readers.add(view));
+            for view in self.catalog.query_views.iter() {
+                readers.add(view);
+            }
             readers
         })
     }
 
     pub(super) fn remove_query_views(&mut self, is_removed: impl Fn(&str) -> bool) {
         for view in self.catalog.query_views.extract_if(.., |view| is_removed(&view.name)) {
-            self.view_readers.iter_mut().for_each(|readers| readers.remove(&view));
+            for readers in self.view_readers.iter_mut() {
+                readers.remove(&view);
+            }
         }
     }
 }
@@ -146,7 +152,9 @@ impl Readers {
     /// Returns the virtual views that read a table or view, directly or indirectly.
     pub(super) fn of(&self, name: &str) -> Vec<String> {
         let name = name.to_ascii_uppercase();
-        let (mut readers, mut seen, mut open) = (Vec::new(), FxHashSet::default(), vec![&name]);
+        let mut readers = Vec::new();
+        let mut seen = FxHashSet::default();
+        let mut open = vec![&name];
         while let Some(name) = open.pop() {
             for reader in self.0.get(name).into_iter().flatten().filter(|reader| seen.insert(*reader)) {
                 readers.push(reader.clone());
@@ -168,18 +176,25 @@ fn sources_of(sql: &str) -> Vec<String> {
         Select,
         From,
     }
-    let (mut sources, mut outer, mut clause, mut is_source) = (Vec::new(), Vec::new(), Clause::None, false);
+    let mut sources = Vec::new();
+    let mut outer = Vec::new();
+    let mut clause = Clause::None;
+    let mut is_source = false;
     for token in Lexer::new(sql) {
         let was_source = std::mem::take(&mut is_source);
         match token.text {
             "(" => {
                 outer.push(clause);
-                (clause, is_source) = (if was_source { Clause::From } else { Clause::None }, was_source);
+                clause = if was_source { Clause::From } else { Clause::None };
+                is_source = was_source;
             }
             ")" => clause = outer.pop().unwrap_or(Clause::None),
             _ if token.is("SELECT") => clause = Clause::Select,
             _ if clause == Clause::None => {}
-            _ if token.is("FROM") || token.is("JOIN") => (clause, is_source) = (Clause::From, true),
+            _ if token.is("FROM") || token.is("JOIN") => {
+                clause = Clause::From;
+                is_source = true;
+            }
             _ if token.is_any(&ENDS) => clause = Clause::Select,
             "." if sources.last().is_some_and(|schema| schema == "PUBLIC") => {
                 is_source = sources.pop().is_some();

@@ -62,7 +62,8 @@ impl Builder {
     fn add_key(&self, table: &mut TableDef, key: &Key) -> Result<String, DdlError> {
         let columns = find_columns(table, &key.columns)?;
         constraints::check_key_types(table, &columns, key.at)?;
-        let (is_primary, nulls_distinct) = (key.kind == KeyKind::Primary, key.nulls_distinct);
+        let is_primary = key.kind == KeyKind::Primary;
+        let nulls_distinct = key.nulls_distinct;
         let name = match &key.name {
             Some(name) => name.text.clone(),
             None if key.dialect == Dialect::VoltDb => {
@@ -172,7 +173,8 @@ pub(super) fn partition_column(table: &TableDef, name: &Name) -> Result<usize, D
 fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
     let column = find_column(table, &clause.column)?;
     let declared = table.columns[column].declared_type();
-    let (column_type, is_time) = (declared.storage, matches!(declared.refinement, Some(Refinement::Time(_))));
+    let column_type = declared.storage;
+    let is_time = matches!(declared.refinement, Some(Refinement::Time(_)));
     if is_time || column_type != Type::Timestamp && !column_type.is_integer() {
         let message = format!(
             "the TTL column {} is {declared}; expected TIMESTAMP or an integer type",
@@ -185,7 +187,8 @@ fn ttl(table: &TableDef, clause: &TtlClause) -> Result<Ttl, DdlError> {
         .filter(|period_us| *period_us > 0)
         .ok_or_else(|| DdlError::at(clause.at, "TTL must be between 1 second and 292,000 years"))?;
     let unit_us = if column_type == Type::Timestamp { 1 } else { clause.unit_us };
-    let (batch_size, max_frequency) = (clause.batch_size, clause.max_frequency);
+    let batch_size = clause.batch_size;
+    let max_frequency = clause.max_frequency;
     Ok(Ttl { period_us, column, unit_us, batch_size, max_frequency })
 }
 

@@ -274,7 +274,8 @@ impl<'a> Scope<'a> {
 
     /// Checks that a view in PostgreSQL's dialect stores the values that PostgreSQL would compute.
     fn check_portable(&self) -> Result<(), DdlError> {
-        let (create, table) = (self.create, self.source.table);
+        let create = self.create;
+        let table = self.source.table;
         let is_portable = |filter: &Expr| self.source.condition(filter).is_ok_and(|it| it.is_portable(table));
         // A number in GROUP BY is a position in PostgreSQL.
         let has_position = create.groups.iter().any(|group| matches!(group.kind, ExprKind::Literal(_)));

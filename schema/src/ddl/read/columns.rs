@@ -45,7 +45,8 @@ pub(super) fn column(tokens: &mut Tokens<'_>, constraints: &mut Constraints) -> 
         } else if tokens.accept("ADDED") {
             column.added = u16::try_from(tokens.number("a number")?).unwrap_or(u16::MAX);
         } else if let Some(kind) = key_kind(tokens)? {
-            let (nulls_distinct, columns) = (nulls_distinct(tokens, kind), vec![column.name.clone()]);
+            let nulls_distinct = nulls_distinct(tokens, kind);
+            let columns = vec![column.name.clone()];
             constraints.keys.push(Key { kind, nulls_distinct, dialect: tokens.dialect, name, columns, at });
         } else if tokens.is_next("CHECK") {
             constraints.checks.push(check(tokens, name, &[&CLAUSES[..], &AFTER_CHECK].concat())?);

@@ -259,7 +259,8 @@ fn column_ref(tokens: &mut Tokens<'_>) -> Result<ColumnRef, DdlError> {
 fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     tokens.expect("CASE")?;
     let value = if tokens.is_next("WHEN") { None } else { Some(subexpression(tokens, 0, depth + 1)?) };
-    let (mut branches, mut size) = (Vec::new(), 0);
+    let mut branches = Vec::new();
+    let mut size = 0;
     while tokens.accept("WHEN") {
         let at = tokens.at();
         let mut when = subexpression(tokens, 0, depth + 1)?;
@@ -279,10 +280,8 @@ fn case(tokens: &mut Tokens<'_>, depth: usize) -> Result<ExprKind, DdlError> {
     if branches.is_empty() {
         return Err(tokens.expected("WHEN"));
     }
-    let otherwise = match tokens.accept("ELSE") {
-        true => Some(Box::new(subexpression(tokens, 0, depth + 1)?)),
-        false => None,
-    };
+    let otherwise =
+        if tokens.accept("ELSE") { Some(Box::new(subexpression(tokens, 0, depth + 1)?)) } else { None };
     tokens.expect("END")?;
     Ok(ExprKind::Case { branches, otherwise })
 }

@@ -27,7 +27,9 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
         return Err(tokens.unsupported(&format!("the index method {}", tokens.found())));
     }
     let start = tokens.mark();
-    let (mut columns, mut mentioned, mut is_plain) = (Vec::new(), Vec::new(), true);
+    let mut columns = Vec::new();
+    let mut mentioned = Vec::new();
+    let mut is_plain = true;
     tokens.parenthesized_list(|tokens| {
         let part = tokens.mark();
         if let Ok(column) = tokens.name("a column name") {
@@ -55,8 +57,8 @@ pub(super) fn create_index(tokens: &mut Tokens<'_>, unique: Option<KeyKind>) -> 
     text += if nulls_distinct { " NULLS DISTINCT " } else { " " };
     let text = (text + &tokens.stored_text_from(filter_start)?).trim_end().to_owned();
     let name = name.unwrap_or_else(|| {
-        let parts =
-            Vec::from_iter([&table].into_iter().chain(&columns).chain(&mentioned).map(|it| &*it.text));
+        let parts: Vec<_> =
+            [&table].into_iter().chain(&columns).chain(&mentioned).map(|it| &*it.text).collect();
         Name { text: format!("{:.59}_IDX", parts.join("_")), at: table.at }
     });
     let mut expressions =
@@ -79,7 +81,8 @@ fn skip_direction(tokens: &mut Tokens<'_>) {
 
 /// Skips an expression without validating its functions, and collects the columns it refers to.
 fn skip_expression(tokens: &mut Tokens<'_>, columns: &mut Vec<Name>) -> Result<(), DdlError> {
-    let (start, mut depth) = (tokens.mark(), 0_usize);
+    let start = tokens.mark();
+    let mut depth = 0_usize;
     loop {
         match tokens.peek().text {
             "," | ")" | ";" | "" if depth == 0 => break,

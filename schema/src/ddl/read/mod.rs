@@ -45,7 +45,8 @@ pub(super) fn script<'a>(
     let text = unsupported_objects.skipped.extract_ddl(text, is_script);
     let all = tokenize(&text)?;
     let mut tokens = Tokens::new(&text, &all);
-    (tokens.is_live, tokens.dialect) = (!is_script, dialect);
+    tokens.is_live = !is_script;
+    tokens.dialect = dialect;
     let statements = read(&mut tokens, Some(&mut unsupported_objects))?;
     let mut warnings = tokens.into_warnings();
     warnings.extend(unsupported_objects.skipped.into_warnings());
@@ -84,10 +85,13 @@ fn next_statement(
     unsupported_objects: Option<&mut UnsupportedObjects>,
 ) -> Result<Option<Statement>, DdlError> {
     let statement = match unsupported_objects {
-        Some(unsupported) => match unsupported.skip_statement(tokens)? {
-            true => None,
-            false => unsupported.filter(statement(tokens)?),
-        },
+        Some(unsupported) => {
+            if unsupported.skip_statement(tokens)? {
+                None
+            } else {
+                unsupported.filter(statement(tokens)?)
+            }
+        }
         None => Some(statement(tokens)?),
     };
     end_statement(tokens).map(|()| statement)

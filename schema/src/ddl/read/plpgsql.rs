@@ -11,7 +11,8 @@ const PARAMETERS_MAX: usize = 100;
 
 /// Parses a parameter list, if there is one. The result has no body yet.
 pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlError> {
-    let (start, mut parameters) = (tokens.start_byte(), Vec::<ParameterDecl>::new());
+    let start = tokens.start_byte();
+    let mut parameters = Vec::<ParameterDecl>::new();
     if !tokens.accept("(") {
         return Ok(None);
     }
@@ -19,7 +20,8 @@ pub(super) fn signature(tokens: &mut Tokens<'_>) -> Result<Option<Plpgsql>, DdlE
         if !parameters.is_empty() && !tokens.accept(",") {
             return Err(tokens.expected("`,` or `)`"));
         }
-        let (at, parameter) = (tokens.at(), parameter(tokens, parameters.len() + 1)?);
+        let at = tokens.at();
+        let parameter = parameter(tokens, parameters.len() + 1)?;
         let problem = if parameters.len() == PARAMETERS_MAX {
             format!("exceeds the limit of {PARAMETERS_MAX} parameters")
         } else if parameters.iter().any(|other| other.name == parameter.name) {
@@ -46,7 +48,8 @@ fn parameter(tokens: &mut Tokens<'_>, number: usize) -> Result<ParameterDecl, Dd
     if tokens.is_next("VARIADIC") {
         return Err(DdlErrorKind::Unsupported.at(tokens.at(), "VARIADIC is not supported; pass an array"));
     }
-    let (leading_mode, second) = (mode(tokens), tokens.peek_second());
+    let leading_mode = mode(tokens);
+    let second = tokens.peek_second();
     let is_named =
         second.is_name() && !second.is_any(&["PRECISION", "VARYING", "WITH", "WITHOUT", "DEFAULT"]);
     let name = if is_named { parameter_name(tokens)? } else { format!("${number}") };
@@ -74,7 +77,9 @@ fn mode(tokens: &mut Tokens<'_>) -> Option<ParameterMode> {
 
 /// Reads up to the end of the parameter, or up to one of `ends`.
 fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result<Fragment, DdlError> {
-    let (start, at, mut depth) = (tokens.start_byte(), tokens.at(), 0);
+    let start = tokens.start_byte();
+    let at = tokens.at();
+    let mut depth = 0;
     loop {
         match tokens.peek().text {
             "" | ";" => break,
@@ -94,7 +99,8 @@ fn fragment(tokens: &mut Tokens<'_>, description: &str, ends: &[&str]) -> Result
 
 /// Reads the quoted body into `procedure`, and returns it with its quotes.
 pub(super) fn body(tokens: &mut Tokens<'_>, procedure: &mut Plpgsql) -> Result<String, DdlError> {
-    let (start, at) = (tokens.start_byte(), tokens.at());
+    let start = tokens.start_byte();
+    let at = tokens.at();
     let Some(text) = tokens.peek().plain_string() else {
         return Err(tokens.expected("a PL/pgSQL body in dollar quotes, as in $$ BEGIN … END $$"));
     };

@@ -117,7 +117,8 @@ pub(super) fn default(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
 
 fn default_term(tokens: &mut Tokens<'_>) -> Result<Default, DdlError> {
     const NOW: [&str; 4] = ["NOW", "CURRENT_TIMESTAMP", "LOCALTIMESTAMP", "TRANSACTION_TIMESTAMP"];
-    let (at, mut depth) = (tokens.at(), 0_usize);
+    let at = tokens.at();
+    let mut depth = 0_usize;
     while tokens.accept("(") {
         depth += 1;
     }

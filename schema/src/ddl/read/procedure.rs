@@ -36,8 +36,12 @@ pub(super) fn create_procedure(tokens: &mut Tokens<'_>) -> Result<Statement, Ddl
         tokens.take();
     }
     let mut name = if unnamed { None } else { Some(tokens.name_as_written("a procedure name")?) };
-    let (mut partition, mut allow, mut class, mut sql) = (None, Vec::new(), None, None);
-    let (mut plpgsql, mut has_language) = (plpgsql::signature(tokens)?, false);
+    let mut partition = None;
+    let mut allow = Vec::new();
+    let mut class = None;
+    let mut sql = None;
+    let mut plpgsql = plpgsql::signature(tokens)?;
+    let mut has_language = false;
     loop {
         if tokens.accept("PARTITION") {
             partition = Some(partition_on(tokens, plpgsql.as_ref())?);
@@ -134,7 +138,8 @@ fn body(tokens: &mut Tokens<'_>) -> Result<String, DdlError> {
     let start = tokens.start_byte();
     if tokens.accept("BEGIN") {
         // An END inside parentheses belongs to a nested CASE or to TIME_WINDOW.
-        let (mut open_blocks, mut brackets) = (1, 0_usize);
+        let mut open_blocks = 1;
+        let mut brackets = 0_usize;
         while open_blocks > 0 {
             if tokens.at_end() {
                 return Err(tokens.expected("END"));

@@ -22,14 +22,16 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
     let text = unsupported.skipped.extract_ddl(text, true);
     let all = tokenize(&text)?;
     let tokens = &mut Tokens::new(&text, &all);
-    let (mut attempts, mut failures) = (Vec::new(), 0);
+    let mut attempts = Vec::new();
+    let mut failures = 0;
     loop {
         while tokens.accept(";") {}
         if tokens.at_end() || failures == errors_max {
             return Ok(attempts);
         }
         let words = tokens.statement().filter_map(upper_name);
-        let (words, start) = (Vec::from_iter(words), tokens.mark());
+        let words = Vec::from_iter(words);
+        let start = tokens.mark();
         let result = next_statement(tokens, Some(&mut unsupported)).map_err(|first| {
             tokens.rewind(start);
             failures += 1;
@@ -46,14 +48,19 @@ pub(in super::super) fn attempts(text: &str, errors_max: usize) -> Result<Vec<At
 
 /// Appends the errors in the column list that follow the statement's first error.
 fn column_errors(tokens: &mut Tokens<'_>, errors: &mut Vec<DdlError>, errors_max: usize) {
-    let (first, mut depth, mut is_column_list) = ((errors[0].line, errors[0].column), 0, true);
+    let first = (errors[0].line, errors[0].column);
+    let mut depth = 0;
+    let mut is_column_list = true;
     while tokens.statement().next().is_some() && errors.len() < errors_max {
         let at = tokens.at();
         let is_past_first = (at.line, at.column) >= first;
         is_column_list &= depth > 0 || !tokens.is_next("KEY") && !tokens.is_next("VALUE");
         match tokens.take().text {
             "(" => depth += 1,
-            ")" => (depth, is_column_list) = (depth - 1, true),
+            ")" => {
+                depth = depth - 1;
+                is_column_list = true;
+            }
             "," if depth == 1 && is_past_first && is_column_list && !tokens.is_next(")") => {
                 let start = tokens.mark();
                 errors.extend(table::list_item(tokens, &mut Vec::new(), &mut Default::default()).err());

@@ -14,7 +14,8 @@ use super::{
 /// (columns)`.
 pub(super) fn create_stream(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
     let name = tokens.name("a stream name")?;
-    let (mut partition_column, mut topic) = (None, None);
+    let mut partition_column = None;
+    let mut topic = None;
     loop {
         if tokens.accept("PARTITION") {
             tokens.expect("ON")?;
@@ -45,7 +46,8 @@ fn export(tokens: &mut Tokens<'_>) -> Result<Option<ExportTopic>, DdlError> {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
     let name = tokens.name_as_written("a topic name")?;
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let mut key = Vec::new();
+    let mut value = Vec::new();
     let with = tokens.accept("WITH");
     if with && tokens.accept("KEY") {
         key = column_names(tokens)?;

@@ -28,7 +28,8 @@ pub(super) fn create_table(tokens: &mut Tokens<'_>) -> Result<Statement, DdlErro
 /// Skips an optional `{MIGRATE | EXPORT} TO {TARGET | TOPIC} name [ON change, …] [WITH [KEY (…)] [VALUE
 /// (…)]]` clause with a warning. Returns `true` for MIGRATE.
 pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool, DdlError> {
-    let (at, migrates) = (tokens.at(), tokens.accept("MIGRATE"));
+    let at = tokens.at();
+    let migrates = tokens.accept("MIGRATE");
     if !migrates && !tokens.accept("EXPORT") {
         return Ok(false);
     }
@@ -36,7 +37,8 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
     if !tokens.accept("TARGET") && !tokens.accept("TOPIC") {
         return Err(tokens.expected("TOPIC or TARGET"));
     }
-    let (table, target) = (&table.text, tokens.name("a target name")?.text);
+    let table = &table.text;
+    let target = tokens.name("a target name")?.text;
     while tokens.accept("ON") || tokens.accept(",") {
         tokens.name("INSERT, DELETE, UPDATE, UPDATE_OLD or UPDATE_NEW")?;
     }
@@ -44,14 +46,13 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
     while tokens.accept("KEY") || tokens.accept("VALUE") {
         column_names(tokens)?;
     }
-    let message = match migrates {
-        true => format!(
-            "MIGRATE TO {target} and the TTL are ignored: rows of {table} remain until you delete them"
-        ),
-        false => format!(
+    let message = if migrates {
+        format!("MIGRATE TO {target} and the TTL are ignored: rows of {table} remain until you delete them")
+    } else {
+        format!(
             "EXPORT TO {target} is ignored: changes to {table} are not exported; write them to a stream \
              as well"
-        ),
+        )
     };
     tokens.warn(at, message);
     Ok(migrates)
@@ -59,7 +60,8 @@ pub(super) fn destination(tokens: &mut Tokens<'_>, table: &Name) -> Result<bool,
 
 /// Parses a parenthesized list of columns and constraints.
 pub(super) fn column_list(tokens: &mut Tokens<'_>) -> Result<(Vec<Column>, Constraints), DdlError> {
-    let (mut columns, mut constraints) = (Vec::new(), Constraints::default());
+    let mut columns = Vec::new();
+    let mut constraints = Constraints::default();
     tokens.parenthesized_list(|tokens| list_item(tokens, &mut columns, &mut constraints))?;
     Ok((columns, constraints))
 }
@@ -106,7 +108,8 @@ pub(super) fn constraint(tokens: &mut Tokens<'_>, constraints: &mut Constraints)
     let Some(kind) = columns::key_kind(tokens)? else {
         return Err(tokens.expected("PRIMARY KEY, UNIQUE or ASSUMEUNIQUE"));
     };
-    let (nulls_distinct, dialect) = (columns::nulls_distinct(tokens, kind), tokens.dialect);
+    let nulls_distinct = columns::nulls_distinct(tokens, kind);
+    let dialect = tokens.dialect;
     constraints.keys.push(Key { kind, nulls_distinct, dialect, name, columns: column_names(tokens)?, at });
     Ok(())
 }

@@ -84,7 +84,8 @@ fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
     if !tokens.accept("CRON") {
         return Err(tokens.expected("DELAY, EVERY or CRON"));
     }
-    let (at, start) = (tokens.at(), tokens.start_byte());
+    let at = tokens.at();
+    let start = tokens.start_byte();
     while !tokens.is_next("PROCEDURE") && !matches!(tokens.peek().text, ";" | "") {
         tokens.take();
     }
@@ -94,7 +95,8 @@ fn schedule(tokens: &mut Tokens<'_>) -> Result<Schedule, DdlError> {
 
 fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
     const MS_MAX: u64 = 100 * 366 * 86_400_000;
-    let (at, count) = (tokens.at(), tokens.number("a number")?);
+    let at = tokens.at();
+    let count = tokens.number("a number")?;
     let is_next = |unit: &str| tokens.is_next(unit) || tokens.is_next(unit.trim_end_matches('S'));
     let Some((_, unit_ms)) = Schedule::UNITS.into_iter().find(|(unit, _)| is_next(unit)) else {
         return Err(tokens.expected("MILLISECONDS, SECONDS, MINUTES, HOURS or DAYS"));
@@ -107,7 +109,8 @@ fn interval_ms(tokens: &mut Tokens<'_>) -> Result<i64, DdlError> {
 
 /// Parses `name [WITH permission, …]` after `CREATE ROLE`.
 pub(super) fn create_role(tokens: &mut Tokens<'_>) -> Result<Statement, DdlError> {
-    let (name, mut permissions) = (tokens.name_as_written("a role name")?, Vec::new());
+    let name = tokens.name_as_written("a role name")?;
+    let mut permissions = Vec::new();
     if tokens.accept("WITH") {
         permissions.push(tokens.name("a permission")?);
         while tokens.accept(",") {

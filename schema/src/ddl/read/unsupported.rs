@@ -43,7 +43,8 @@ pub(super) struct UnsupportedObjects {
 impl UnsupportedObjects {
     /// Skips the next statement if its leading keywords identify it as unsupported. Returns `true` if it did.
     pub(super) fn skip_statement(&mut self, tokens: &mut Tokens<'_>) -> Result<bool, DdlError> {
-        let (at, start) = (tokens.at(), tokens.mark());
+        let at = tokens.at();
+        let start = tokens.mark();
         let has = |first: &str, second: &str| {
             let pairs = tokens.statement().zip(tokens.statement().skip(1));
             pairs.into_iter().any(|(left, right)| left.is(first) && right.is(second))

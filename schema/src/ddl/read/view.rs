@@ -23,7 +23,8 @@ pub(super) fn create_view(tokens: &mut Tokens<'_>, is_virtual: bool) -> Result<S
     if !tokens.is_next("SELECT") && !tokens.is_next("WITH") && !tokens.is_next("(") {
         return Err(tokens.expected("SELECT"));
     }
-    let (mark, start) = (tokens.mark(), tokens.start_byte());
+    let mark = tokens.mark();
+    let start = tokens.start_byte();
     let reason = match (!is_virtual).then(|| materialized_view(tokens, name.clone(), column_names.clone())) {
         Some(Ok(view)) => return Ok(Statement::CreateView(view)),
         Some(Err(reason)) => Some(reason),

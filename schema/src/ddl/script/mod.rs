@@ -61,7 +61,10 @@ fn is_groovy(piece: &Piece<'_>) -> bool {
 impl SkippedStatements {
     pub(super) fn add(&mut self, subject: &str, effect: &'static str, at: Position) {
         match self.0.last_mut().filter(|kind| kind.subject == subject && kind.effect == effect) {
-            Some(kind) => (kind.last, kind.count) = (at, kind.count + 1),
+            Some(kind) => {
+                kind.last = at;
+                kind.count = kind.count + 1;
+            }
             None => self.0.push(SkippedGroup {
                 subject: subject.to_string(),
                 effect,
@@ -93,7 +96,9 @@ impl SkippedStatements {
                 return false;
             }
             let Some(effect) = skip_reason(piece).filter(|_| is_script) else { return true };
-            effect.into_iter().for_each(|effect| self.add(&piece.word(), effect, piece.at));
+            for effect in effect {
+                self.add(&piece.word(), effect, piece.at);
+            }
             false
         });
         join_preserving_positions(&retained)
@@ -103,7 +108,8 @@ impl SkippedStatements {
 /// Joins statements, padding with whitespace so that each keeps its original line and column. Error positions
 /// in the result therefore match the source file.
 pub fn join_preserving_positions(statements: &[Piece<'_>]) -> String {
-    let (mut text, mut at) = (String::new(), Position { line: 1, column: 1 });
+    let mut text = String::new();
+    let mut at = Position { line: 1, column: 1 };
     for piece in statements {
         if piece.at.line > at.line {
             text.extend((at.line..piece.at.line).map(|_| '\n'));
@@ -112,7 +118,8 @@ pub fn join_preserving_positions(statements: &[Piece<'_>]) -> String {
         text.extend((at.column..piece.at.column).map(|_| ' '));
         text.push_str(piece.text);
         text.push_str(if piece.is_complete { ";" } else { "" });
-        let (lines, last) = (piece.text.matches('\n').count() as u32, piece.text.rsplit_once('\n'));
+        let lines = piece.text.matches('\n').count() as u32;
+        let last = piece.text.rsplit_once('\n');
         let (column, last) = last.map_or((piece.at.column, piece.text), |(_, last)| (1, last));
         at = Position { line: piece.at.line + lines, column: column + last.chars().count() as u32 + 1 };
     }

@@ -85,7 +85,8 @@ fn first_word(text: &str) -> &str {
 /// Splits a script into commands and statements. This never fails, even on malformed input.
 pub fn pieces(text: &str) -> Vec<Piece<'_>> {
     let mut splitter = Splitter { lexer: Lexer::new(text), batch_end: None };
-    let (mut pieces, mut locator) = (Vec::new(), Locator::new(text));
+    let mut pieces = Vec::new();
+    let mut locator = Locator::new(text);
     while let Some(first) = splitter.first_token() {
         let (kind, (end, is_complete)) = if first.is("\\") || first.is_any(&COMMANDS) {
             (PieceKind::Command, (splitter.command(first), true))
@@ -95,7 +96,8 @@ pub fn pieces(text: &str) -> Vec<Piece<'_>> {
                 splitter.statement(first),
             )
         };
-        let (start, at) = (first.start, locator.position(first.start));
+        let start = first.start;
+        let at = locator.position(first.start);
         let piece = Piece { kind, text: text[start..end].trim_end(), start, at, is_complete };
         splitter.batch_end = piece.batch_end().or(splitter.batch_end);
         pieces.push(piece);
@@ -111,14 +113,16 @@ struct Splitter<'a> {
 impl<'a> Splitter<'a> {
     /// Skips the rest of the line and returns its end offset.
     fn skip_line(&mut self) -> usize {
-        let (text, offset) = (self.lexer.text(), self.lexer.offset());
+        let text = self.lexer.text();
+        let offset = self.lexer.offset();
         self.lexer.seek(text[offset..].find('\n').map_or(text.len(), |at| offset + at));
         self.lexer.offset()
     }
 
     /// Skips the line that ends an inline batch, if it begins with `token`.
     fn skip_batch_end(&mut self, token: Token<'_>) -> bool {
-        let (text, blank) = (self.lexer.text(), [' ', '\t', '\r']);
+        let text = self.lexer.text();
+        let blank = [' ', '\t', '\r'];
         let after = self
             .batch_end
             .filter(|_| text[..token.start].trim_end_matches(blank).ends_with('\n'))
@@ -149,7 +153,8 @@ impl<'a> Splitter<'a> {
             return self.skip_line();
         }
         loop {
-            let (text, end) = (self.lexer.text(), self.lexer.offset());
+            let text = self.lexer.text();
+            let end = self.lexer.offset();
             // A file name may contain two hyphens.
             if first.is("FILE") && text[end..].starts_with("--") {
                 return text[..self.skip_line()].trim_end().trim_end_matches(';').len();

@@ -59,7 +59,8 @@ impl Source {
         find: FindFile<'_>,
         depth: usize,
     ) -> Result<(), (String, DdlError)> {
-        let (mut start, mut at) = (0, Position { line: 1, column: 1 });
+        let mut start = 0;
+        let mut at = Position { line: 1, column: 1 };
         for piece in pieces(text) {
             let found: Option<Vec<_>> = piece.files().into_iter().map(|file| find(name, file)).collect();
             let Some(found) = found.filter(|found| !found.is_empty()) else { continue };

@@ -296,7 +296,8 @@ fn rejects_excessively_expensive_ddl() {
         let text = format!("CREATE TABLE t (s VARCHAR(9)); {more}");
         crate::ddl::change(&mut Default::default(), &text).unwrap_err().message
     };
-    let (literal, list) = ("x".repeat(500_000), ["s"; 90].join(","));
+    let literal = "x".repeat(500_000);
+    let list = ["s"; 90].join(",");
     assert!(
         error(&format!("CREATE UNIQUE INDEX i ON t (s) WHERE '{literal}' IN ({list})")).contains("expand to")
     );
@@ -318,7 +319,7 @@ PARTITION TABLE c ON COLUMN x;
 CREATE INDEX i ON c (y)";
     let errors = crate::ddl::errors(&Catalog::default(), text);
     assert_eq!(errors[0], parse(text).unwrap_err());
-    let positions = Vec::from_iter(errors.iter().map(|error| (error.line, error.column)));
+    let positions: Vec<_> = errors.iter().map(|error| (error.line, error.column)).collect();
     assert_eq!(positions, [(1, 19), (1, 45), (3, 32), (3, 50), (5, 18), (6, 29), (7, 22)], "{errors:#?}");
     assert_eq!(crate::ddl::errors(&Catalog::default(), &"CREATE TABLE;".repeat(99)).len(), 50);
 }

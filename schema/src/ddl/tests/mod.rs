@@ -386,7 +386,8 @@ exec;';",
 
 #[test]
 fn generated_key_names_fit_length_limit() {
-    let (a, b) = ("a".repeat(120), "b".repeat(120));
+    let a = "a".repeat(120);
+    let b = "b".repeat(120);
     let text =
         format!("CREATE TABLE t ({a} INTEGER, {b} INTEGER, c INTEGER, UNIQUE ({a}, {b}), UNIQUE ({a}, c))");
     let catalog = parse(&text).unwrap();

@@ -13,7 +13,8 @@ PARTITION TABLE shops ON COLUMN id; CREATE TABLE cities (name VARCHAR(9), land V
 fn check_more(text: &str, expect: Expect) {
     let mut catalog = Catalog::default();
     let warnings = extend(&mut catalog, &format!("{SHOPS}{text}")).unwrap_or_else(|error| panic!("{error}"));
-    let (base, rendered) = (render(&parse(SHOPS).unwrap()), render(&catalog));
+    let base = render(&parse(SHOPS).unwrap());
+    let rendered = render(&catalog);
     let lines = rendered.lines().filter(|line| !base.contains(line)).map(String::from);
     let lines: Vec<String> = warnings.iter().map(ToString::to_string).chain(lines).collect();
     expect.assert_eq(&(lines.join("\n") + "\n"));
@@ -209,8 +210,8 @@ fn alternative_syntax_is_equivalent() {
         CREATE PROCEDURE shop.tills.Count AS SELECT 1;";
     let plain = "CREATE TABLE t (a VARCHAR(3), b TIMESTAMP, c VARCHAR(1), d FLOAT); CREATE PROCEDURE Count AS \
          SELECT 1;";
-    let (mut catalog, with_ttl) =
-        (Catalog::default(), view("MIGRATE TO TARGET far", "USING TTL 5 ON COLUMN b"));
+    let mut catalog = Catalog::default();
+    let with_ttl = view("MIGRATE TO TARGET far", "USING TTL 5 ON COLUMN b");
     assert_eq!(extend(&mut catalog, &format!("{written}{with_ttl}")).unwrap().len(), 2);
     assert_eq!(catalog, parse(&format!("{plain}{}", view("", ""))).unwrap());
 }
@@ -264,12 +265,15 @@ fn migrates_between_all_schema_pairs() {
     let schemas = schemas.map(|text| parse(&text).unwrap_or_else(|error| panic!("{error}: {text}")));
     let canonical_ddl = |catalog: &Catalog| {
         let mut all = public_statements(catalog);
-        all.iter_mut().for_each(|text| *text = text.replace(" ADDED 1", "").replace(" ADDED 2", ""));
+        for text in all.iter_mut() {
+            *text = text.replace(" ADDED 1", "").replace(" ADDED 2", "");
+        }
         all.sort();
         all
     };
     for (from, to) in schemas.iter().flat_map(|from| schemas.iter().map(move |to| (from, to))) {
-        let (mut migrated, text) = (from.clone(), migration(from, to, true).statements.join("\n"));
+        let mut migrated = from.clone();
+        let text = migration(from, to, true).statements.join("\n");
         change(&mut migrated, &text)
             .unwrap_or_else(|error| panic!("{error} in\n{text}\nfrom\n{}", render(from)));
         assert_eq!(canonical_ddl(&migrated), canonical_ddl(to), "{text}");

@@ -79,8 +79,10 @@ pub(in crate::value) fn ratio(left: u128, right: u128, divisor: u128) -> Option<
     }
     // Shift and add over the bits of `right`, most significant first. The partial product is always
     // `quotient * divisor + remainder`.
-    let (whole, part) = (left / divisor, left % divisor);
-    let (mut quotient, mut remainder) = (0_u128, 0);
+    let whole = left / divisor;
+    let part = left % divisor;
+    let mut quotient = 0_u128;
+    let mut remainder = 0;
     for digit in (0..u128::BITS - right.leading_zeros()).rev() {
         let is_set = right >> digit & 1 == 1;
         for (quotient_step, remainder_step) in
@@ -239,7 +241,8 @@ mod tests {
         }
 
         fn divided_by(&self, divisor: &Natural) -> (Natural, Natural) {
-            let (mut quotient, mut remainder) = (Vec::new(), Natural(Vec::new()));
+            let mut quotient = Vec::new();
+            let mut remainder = Natural(Vec::new());
             for digit in self.0.iter().rev() {
                 remainder.0.insert(0, *digit);
                 remainder = Natural::new(remainder.0);
@@ -277,7 +280,8 @@ mod tests {
     }
 
     fn reference_sum(left: Decimal, right: Decimal) -> Option<Decimal> {
-        let (a, b) = (magnitude(left), magnitude(right));
+        let a = magnitude(left);
+        let b = magnitude(right);
         match (left.0 < 0) == (right.0 < 0) {
             true => a.plus(&b).to_decimal(left.0 < 0),
             false if a.compare(&b).is_ge() => a.minus(&b).to_decimal(left.0 < 0),

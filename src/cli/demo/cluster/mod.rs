@@ -78,7 +78,9 @@ impl ClusterDemo {
         };
         let stop = StopSignal::on_signals()?;
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-        replaced.iter().for_each(|line| eprintln!("{line}"));
+        for line in replaced.iter() {
+            eprintln!("{line}");
+        }
         let directory = PathBuf::from(format!(
             "{}-cluster-{}",
             self.data_dir.components().as_path().display(),
@@ -139,7 +141,8 @@ impl ClusterDemo {
     }
 
     fn watch(&self, cluster: &mut DemoCluster, audit: &Audit, stop: &StopSignal) -> Result<()> {
-        let (keys, end) = (Keys::start(), self.seconds.end());
+        let keys = Keys::start();
+        let end = self.seconds.end();
         let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template("{msg}")?);
         let mut pending_fault = None;
         for step in (1..).take_while(|_| !stop.wait_until(clock::now() + STEP) && !stop::has_passed(end)) {
@@ -199,7 +202,8 @@ impl DemoCluster {
         let name = self.report_if_healthy()?.leader()?.view.name.clone();
         let victim = self.nodes.iter().position(|node| node.config.cluster.name == name)?;
         self.nodes[victim].process.take_if(|_| fault == Fault::Kill);
-        (self.fault, self.faults) = (Some((fault, victim, clock::now() + FAULT_DURATION)), self.faults + 1);
+        self.fault = Some((fault, victim, clock::now() + FAULT_DURATION));
+        self.faults = self.faults + 1;
         Some(name)
     }
 
@@ -234,7 +238,8 @@ fn client_stats_text(seen: ClientStats) -> String {
 }
 
 fn draw(bar: &ProgressBar, report: Option<&ClusterReport>, audit: &Audit) {
-    let (seen, latency) = (audit.seen(), audit.take_latency().summary());
+    let seen = audit.seen();
+    let latency = audit.take_latency().summary();
     let taps = format!(
         "{} decisions, p50 {:.1} ms, p99 {:.1} ms",
         grouped(seen.acknowledged),

@@ -33,7 +33,9 @@ pub(super) fn start(directory: &Path, count: u8, first: &Listen) -> Result<Vec<D
                 .or_else(|| free.next())
                 .context("no port is free")
         };
-        let (volt, http, kafka) = (port(first.volt)?, port(first.http)?, port(first.kafka)?);
+        let volt = port(first.volt)?;
+        let http = port(first.http)?;
+        let kafka = port(first.kafka)?;
         let postgres = first.postgres.map(port).transpose()?;
         let postgres = postgres.map_or(String::new(), |address| format!("postgres = \"{address}\"\n"));
         let text = format!(

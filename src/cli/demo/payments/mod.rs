@@ -95,7 +95,9 @@ impl PaymentsDemo {
         // An empty directory counts as new. `remove_dir` fails for any other.
         let is_new = !self.data_dir.exists() || fs::remove_dir(&self.data_dir).is_ok();
         let (listen, replaced) = self.ports.choose(Listen::default())?;
-        replaced.iter().for_each(|line| eprintln!("{line}"));
+        for line in replaced.iter() {
+            eprintln!("{line}");
+        }
         let pack_dir = self.data_dir.parent().unwrap_or(Path::new("")).join(PACK_DIRECTORY);
         packs::write(&pack_dir, PAYMENTS)?;
         let pack = packs::read(&pack_dir)?.name;
@@ -143,7 +145,8 @@ impl PaymentsDemo {
         let drive =
             DriverContext { server, stop: stop.clone(), end: self.seconds.end(), window: KAFKA_WINDOW };
         let simulators = run.start(&drive, node, self.rate, self.kafka_rate)?;
-        let (mut view, mut next) = (View::new(), run.began());
+        let mut view = View::new();
+        let mut next = run.began();
         loop {
             next += REDRAW_INTERVAL;
             let stopped = stop.wait_until(stop::earlier(next, drive.end));
@@ -164,7 +167,8 @@ impl PaymentsDemo {
 /// Creates the demo's initial data. If `chargebacks` is set, also generates past payments and writes the IDs
 /// of the unlabeled fraudulent ones to that file.
 fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> {
-    let (server, http) = (node.volt_address.into(), node.http_address.into());
+    let server = node.volt_address.into();
+    let http = node.http_address.into();
     drive::payments::prepare(&server, &http)?;
     let Some(file) = chargebacks else { return Ok(()) };
     // Failure is not fatal, because rules edited in an earlier run may not accept these payments.
@@ -181,7 +185,8 @@ fn prepare(node: &Node, pack: &str, chargebacks: Option<PathBuf>) -> Result<()> 
 
 /// Returns instructions for editing and deploying the rules.
 fn deploy_instructions(pack_dir: &Path, http: SocketAddr) -> String {
-    let (program, path) = (program(), pack_dir.display());
+    let program = program();
+    let path = pack_dir.display();
     let is_default = http.port() == HTTP_PORT && std::env::var_os(URL_VARIABLE).is_none();
     let server = if is_default { String::new() } else { format!(" --url http://{http}") };
     format!(

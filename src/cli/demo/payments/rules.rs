@@ -58,7 +58,9 @@ impl ActiveRules {
                 }
             }
         }
-        rules.iter_mut().zip(&self.earlier_hits).for_each(|((.., hits), earlier)| *hits -= earlier);
+        for ((.., hits), earlier) in rules.iter_mut().zip(&self.earlier_hits) {
+            *hits -= earlier;
+        }
         rules.into_iter().map(|(_, rule, hits)| (rule.to_string(), hits)).collect()
     }
 

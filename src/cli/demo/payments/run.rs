@@ -75,12 +75,15 @@ impl Run {
         let payments =
             |kind: &str| Payments::new(&format!("{kind}{run}"), SmallRng::seed_from_u64(clock::entropy()));
         let mut simulators = Simulators::default();
-        let (http, tally, generator) = (node.http_address.into(), self.assessments.clone(), payments("h"));
+        let http = node.http_address.into();
+        let tally = self.assessments.clone();
+        let generator = payments("h");
         simulators.spawn("payments over HTTP", drive, move |drive| {
             drive::payments::payments(drive, &http, rate, generator, &tally)
         })?;
-        let (kafka, tally, generator) =
-            (node.kafka_address.to_string(), self.transactions.clone(), payments("k"));
+        let kafka = node.kafka_address.to_string();
+        let tally = self.transactions.clone();
+        let generator = payments("k");
         simulators.spawn("payments over Kafka", drive, move |drive| {
             drive::kafka::payments(drive, &kafka, kafka_rate, generator, &tally)
         })?;

@@ -58,7 +58,8 @@ impl Frame<'_> {
     }
 
     fn table(&self) -> String {
-        let (now, total) = (self.now, self.now.assessments.latency.summary());
+        let now = self.now;
+        let total = self.now.assessments.latency.summary();
         let mut grid = Grid::new(&["per second", ">now", ">since the start"]);
         let rates = self.rates().into_iter();
         let mut rows: Vec<[String; 3]> =
@@ -70,7 +71,9 @@ impl Frame<'_> {
             1..1,
             latency.map(|(name, now, all)| [name.to_string(), format!("{now:.3}"), format!("{all:.3}")]),
         );
-        rows.into_iter().for_each(|row| grid.row(row.into()));
+        for row in rows {
+            grid.row(row.into());
+        }
         format!(
             "{}\nrules    {}\nHTTP     {}\nKafka    {}\nlog      {}\nmemory   {}",
             grid.render(),
@@ -134,7 +137,8 @@ mod tests {
 
     #[test]
     fn renders_table_and_single_line() {
-        let (last, now) = (stats(9.0, 9, 891), stats(10.0, 39, 961));
+        let last = stats(9.0, 9, 891);
+        let now = stats(10.0, 39, 961);
         let interval = LatencySummary { p50_ms: 0.5, p99_ms: 1.0, ..LatencySummary::default() };
         let frame = Frame { now: &now, last: &last, interval };
         expect![[r#"

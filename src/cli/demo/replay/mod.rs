@@ -101,7 +101,8 @@ impl Tfl {
         let replayed = replayer.run(&self.file, survey.lines, stop);
         let (unknown, finished) = replayer.finish();
         let seconds = started.elapsed().as_secs_f64();
-        let (entries, exits) = (tallies.entries.lock(), tallies.exits.lock());
+        let entries = tallies.entries.lock();
+        let exits = tallies.exits.lock();
         let report = Report { seconds, entries: &entries, exits: &exits, others: Vec::new() };
         let summary = FileSummary { survey: &survey, unknown: &unknown, truncation };
         if self.json {

@@ -92,7 +92,8 @@ impl Source for FileSource<'_> {
 impl Scaffold {
     pub(super) fn run(self) -> Result<ExitCode> {
         let Generated { pack, options, rows, warnings } = self.generate()?;
-        let (directory, file) = (self.directory.display(), self.from.display());
+        let directory = self.directory.display();
+        let file = self.from.display();
         fs::create_dir_all(&self.directory).with_context(|| format!("cannot create {directory}"))?;
         for (name, text) in &pack.files {
             let path = self.directory.join(name);
@@ -105,8 +106,11 @@ impl Scaffold {
         }
         let rows = counted(grouped(rows), "row");
         print_line(&format!("Created {directory} from {rows} of {file}.\n\n{}", grid.render().trim_end()))?;
-        warnings.iter().for_each(|warning| print_warning(warning));
-        let (program, name) = (program(), &pack.name);
+        for warning in warnings.iter() {
+            print_warning(warning);
+        }
+        let program = program();
+        let name = &pack.name;
         let [directory, file] = [directory, file].map(|path| match path.to_string() {
             path if path.chars().all(|it| it.is_alphanumeric() || "/._-".contains(it)) => path,
             path => format!("'{}'", path.replace('\'', r"'\''")),

@@ -27,13 +27,16 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
     let Generated { pack, warnings: notes, .. } = scaffold.generate().unwrap();
     let (registry, warnings) = check_pack(&Registry::new(), &pack).unwrap();
     assert_eq!(warnings, []);
-    let (policies, outcomes) = (registry.policies(), pack_tests::run(&registry, &pack).unwrap());
+    let policies = registry.policies();
+    let outcomes = pack_tests::run(&registry, &pack).unwrap();
     let policy = policies.of_pack("shop").next().unwrap();
     assert_eq!(outcomes.len(), policy.logic.rules.len());
     assert!(outcomes.iter().all(|outcome| outcome.failure.is_none()), "{outcomes:?}");
-    let (mut data, defaults) = (DataFile::open(&scaffold.from).unwrap(), ImportDefaults::default());
+    let mut data = DataFile::open(&scaffold.from).unwrap();
+    let defaults = ImportDefaults::default();
     let mapping = ColumnMapping::new(policy, policies, registry.catalog(), &data.headers, &defaults).unwrap();
-    let (mut times_us, mut frauds) = (Vec::new(), 0);
+    let mut times_us = Vec::new();
+    let mut frauds = 0;
     while data.advance().unwrap() {
         if let Ok(event) = mapping.read(policy, None, data.line(), |index| data.cell(index), Vec::new()) {
             assert_eq!(event.action, None);
@@ -43,11 +46,13 @@ fn generate(header: &str, row: impl Fn(u32) -> String, options: &str) -> String 
     }
     let summary = format!("{} events, {frauds} frauds, second at {}", times_us.len(), iso(times_us[1]));
     let texts = pack.files.iter().map(|(_, text)| text).chain(&notes).chain([&summary]);
-    Vec::from_iter(texts.flat_map(|text| text.split_whitespace())).join(" ")
+    texts.flat_map(|text| text.split_whitespace()).collect::<Vec<_>>().join(" ")
 }
 
 fn assert_contains(text: &str, parts: &[&str]) {
-    parts.iter().for_each(|part| assert!(text.contains(part), "`{part}` is not in: {text}"));
+    for part in parts.iter() {
+        assert!(text.contains(part), "`{part}` is not in: {text}");
+    }
 }
 
 #[test]
@@ -55,9 +60,10 @@ fn infers_types_and_roles_despite_awkward_headers_and_bad_rows() {
     let header =
         "\u{feff},Payment ID,createdAt,Customer ID,Email,Amount,Mcc,3DS,Score,action,in,Größe,scenario";
     let row = |n| {
-        let (amount, mcc) =
-            (if n == 9 { "oops".into() } else { format!("{n}.25") }, if n == 199 { 0 } else { 1 });
-        let (id, size) = (format!("aaaaaaaa-0000-4000-8000-{n:012}"), if n < 50 { "NA" } else { "4" });
+        let amount = if n == 9 { "oops".into() } else { format!("{n}.25") };
+        let mcc = if n == 199 { 0 } else { 1 };
+        let id = format!("aaaaaaaa-0000-4000-8000-{n:012}");
+        let size = if n < 50 { "NA" } else { "4" };
         let row = format!(
             "{n},{id},{}000,secret{},secret@x.example,{amount},{mcc}1067,{},0.12345,buy,x,{size},{}",
             1_772_445_600 + n * 3600,
@@ -133,7 +139,8 @@ fn reads_local_dates_and_amounts() {
 
 #[test]
 fn declares_the_currency_lists_and_a_review_queue() {
-    let (header, row) = ("at,user,shop,device,cents,ccy", |n| format!("2026-03-02,{n},s,d,{n},usd"));
+    let header = "at,user,shop,device,cents,ccy";
+    let row = |n| format!("2026-03-02,{n},s,d,{n},usd");
     let text = generate(header, row, "");
     assert_contains(&text, &["currency_column = \"ccy\" minor_units = true", "[review]", "(device, at)"]);
     assert_contains(&text, &["device in lists.shop_blocked_device", "shop_allowed_source_user ="]);

@@ -41,7 +41,7 @@ fn json_body_reservation_covers_parsed_size() {
     let values =
         ["0", "\"\"", "\"\\\"\"", "[]", "[0]", "[[[[0]]]]", "{}", "{\"\":0}", "{\"\":{\"\":{\"\":0}}}"];
     for (value, count) in values.into_iter().flat_map(|value| [1, 5, 897, 1025].map(|count| (value, count))) {
-        let members = Vec::from_iter((0..count).map(|key| format!("\"{key}\":{value}")));
+        let members: Vec<_> = (0..count).map(|key| format!("\"{key}\":{value}")).collect();
         for body in [format!("[{}]", vec![value; count].join(",")), format!("{{{}}}", members.join(","))] {
             let bytes = body.as_bytes();
             let cost = memory::measure(bytes, || drop(serde_json::from_slice::<Json>(bytes).unwrap()));

@@ -50,7 +50,9 @@ pub(super) fn run(decoder: &Decoder) {
         }
     }
     let mut fingerprints = FxHashSet::default();
-    let (mut tried, mut accepted, seeds) = (0u64, 0u64, corpus.len());
+    let mut tried = 0u64;
+    let mut accepted = 0u64;
+    let seeds = corpus.len();
     let start = clock::now();
     // The minimum count ensures that some inputs are rejected, even on a busy machine.
     while tried < 200 || start.elapsed() < time {

@@ -70,9 +70,11 @@ impl Profiles {
             let text =
                 std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
             // Lines that are indented below a key without a value are nested settings.
-            let (mut is_selected, mut parent_indent) = (false, None);
+            let mut is_selected = false;
+            let mut parent_indent = None;
             for line in text.trim_start_matches('\u{feff}').lines() {
-                let (indent, line) = (line.len() - line.trim_start().len(), line.trim());
+                let indent = line.len() - line.trim_start().len();
+                let line = line.trim();
                 if let Some((heading, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
                     is_selected =
                         heading.trim().trim_start_matches("profile ").trim().trim_matches('"') == name;

@@ -60,7 +60,8 @@ impl CloudBucket {
         let store = settings::build(location, s3, &retries, environment)?;
         // The runtime has its own thread, so that it notices when the store closes an idle connection.
         let driver = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (runtime, (running, dropped)) = (driver.handle().clone(), oneshot::channel());
+        let runtime = driver.handle().clone();
+        let (running, dropped) = oneshot::channel();
         std::thread::Builder::new()
             .name("object-store".to_string())
             .spawn(move || driver.block_on(dropped))?;
@@ -89,10 +90,13 @@ impl CloudBucket {
 
     fn objects(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let key = self.key(directory)?;
-        let (prefix, depth) = (format!("{key}/"), key.parts().count());
-        let (mut found, mut token) = (Vec::new(), None);
+        let prefix = format!("{key}/");
+        let depth = key.parts().count();
+        let mut found = Vec::new();
+        let mut token = None;
         for _ in 0..PAGES_MAX {
-            let (delimiter, page_token) = (Some("/".into()), token.clone());
+            let delimiter = Some("/".into());
+            let page_token = token.clone();
             let options = PaginatedListOptions { delimiter, page_token, ..Default::default() };
             let page = self.run(self.store.list_paginated(Some(&prefix), options))?;
             // This skips the placeholder object that web consoles create for the directory itself.

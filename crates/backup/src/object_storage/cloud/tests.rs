@@ -36,7 +36,8 @@ impl Stub {
         let requests = stub.requests.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming() {
-                let (mut stream, mut request) = (BufReader::new(stream.unwrap()), String::new());
+                let mut stream = BufReader::new(stream.unwrap());
+                let mut request = String::new();
                 while stream.read_line(&mut request).unwrap() > 2 {}
                 let length =
                     request.lines().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
@@ -190,7 +191,8 @@ fn transient_failures_are_retried() {
 
 #[test]
 fn stop_signal_cancels_a_request() {
-    let (silent, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Arc::new(StopSignal::default()));
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let stop = Arc::new(StopSignal::default());
     let stub = Stub { url: format!("http://{}", silent.local_addr().unwrap()), requests: Arc::default() };
     stop.stop();
     let bucket = CloudBucket { retries: Retries::Background(Some(stop)), ..stub.bucket("s3://b", &[]) };
@@ -232,7 +234,8 @@ fn retained_object_can_be_rewritten_only_with_the_same_content() {
 #[test]
 fn large_object_is_uploaded_in_parts_or_aborted() {
     for (existing, is_new, last) in [("d/b", true, "POST "), ("d/a", false, "DELETE ")] {
-        let (started, completed) = (ok("<R><UploadId>u</UploadId></R>"), ok("<R><ETag>x</ETag></R>"));
+        let started = ok("<R><UploadId>u</UploadId></R>");
+        let completed = ok("<R><ETag>x</ETag></R>");
         let stub = Stub::script([started, ok(""), listing(&[existing], ""), ok(""), completed]);
         assert_eq!(create(&stub.bucket("gs://b", &[]), upload::PART_BYTES + 3).unwrap(), is_new);
         assert_contains(&stub.requests.lock().pop().unwrap(), &[last, "uploadId=u"]);
@@ -285,7 +288,8 @@ fn each_aws_role_source_signs_requests_and_is_cached() {
 
 #[test]
 fn credentials_file_takes_precedence_and_is_reloaded() {
-    let (store, file) = (Stub::script([]), tempfile::NamedTempFile::new().unwrap());
+    let store = Stub::script([]);
+    let file = tempfile::NamedTempFile::new().unwrap();
     let text = "[default] # keys\nregion = eu-west-1\ns3 =\n  region = nested\naws_access_key_id = old\n\
                 aws_secret_access_key = s=\n[half]\naws_secret_access_key = hidden\n\
                 [loop]\nrole_arn = r\nsource_profile = loop\n[sso]\nsso_session = s";

@@ -83,7 +83,8 @@ fn permanent(reason: impl ToString) -> AttemptError {
 
 impl From<HttpError> for AttemptError {
     fn from(error: HttpError) -> AttemptError {
-        let (cause, mut reason) = (find_cause::<reqwest::Error>(&error), http_client::root_cause(&error));
+        let cause = find_cause::<reqwest::Error>(&error);
+        let mut reason = http_client::root_cause(&error);
         if let Some(proxy) = cause.and_then(|cause| cause.proxy_url()) {
             reason = format!("proxy {}: {reason}", proxy.origin().ascii_serialization());
         }
@@ -120,9 +121,12 @@ impl HttpService for Transport {
                 AttemptError::Transient(failure) => (!(is_absent && self.is_metadata), failure),
                 AttemptError::Permanent(failure) => (false, failure),
             };
-            let failure = failure.map_message(|reason| match self.is_metadata {
-                true => format!("{} (metadata service {origin}: {reason})", self.settings.no_credentials),
-                false => format!("{origin}: {reason}"),
+            let failure = failure.map_message(|reason| {
+                if self.is_metadata {
+                    format!("{} (metadata service {origin}: {reason})", self.settings.no_credentials)
+                } else {
+                    format!("{origin}: {reason}")
+                }
             });
             HttpError::new(if retry { HttpErrorKind::Request } else { HttpErrorKind::Unknown }, failure)
         })
@@ -131,7 +135,8 @@ impl HttpService for Transport {
 
 impl Transport {
     fn client(&self, origin: &Url) -> Result<reqwest::Client, AttemptError> {
-        let (mut clients, key) = (self.clients.lock(), origin.to_string());
+        let mut clients = self.clients.lock();
+        let key = origin.to_string();
         if let Some(client) = clients.get(&key) {
             return Ok(client.clone());
         }
@@ -149,16 +154,18 @@ impl Transport {
             *request.uri_mut() = uri.parse().map_err(|_| permanent("the URL is too long"))?;
         }
         let upload_s = (request.body().content_length() / BYTES_PER_SECOND_MIN) as u64;
-        let timeout = match self.is_metadata && !self.has_responded.load(Relaxed) {
-            true => METADATA_PROBE_TIMEOUT,
-            false => RESPONSE_TIMEOUT + Duration::from_secs(upload_s),
+        let timeout = if self.is_metadata && !self.has_responded.load(Relaxed) {
+            METADATA_PROBE_TIMEOUT
+        } else {
+            RESPONSE_TIMEOUT + Duration::from_secs(upload_s)
         };
         let client = self.client(origin)?;
         let (head, body) = within(timeout, client.call(request)).await??.into_parts();
         // A gateway may respond with an error in place of an absent metadata service.
         self.has_responded.fetch_or(!self.is_metadata || head.status.is_success(), Relaxed);
         let download = async {
-            let (mut chunks, mut body) = (body.bytes_stream(), Vec::new());
+            let mut chunks = body.bytes_stream();
+            let mut body = Vec::new();
             while let Some(chunk) = within(RESPONSE_TIMEOUT, chunks.next()).await? {
                 let chunk = chunk?;
                 if body.len() + chunk.len() > RESPONSE_BYTES_MAX {

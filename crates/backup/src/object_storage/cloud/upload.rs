@@ -37,7 +37,8 @@ impl<'a> Upload<'a> {
     }
 
     fn finish(&mut self) -> Result<bool> {
-        let (bucket, content) = (self.bucket, PutPayload::from(std::mem::take(&mut self.buffer)));
+        let bucket = self.bucket;
+        let content = PutPayload::from(std::mem::take(&mut self.buffer));
         if self.parts.is_none() {
             match bucket.run(bucket.store.put_opts(&self.key, content.clone(), PutMode::Create.into())) {
                 Ok(_) => return Ok(true),

@@ -37,7 +37,8 @@ impl World {
         }
         let ddl = format!("ALTER TABLE e ALTER USING TTL {days} DAYS ON COLUMN due");
         database.change(SchemaChange::by_ddl(database.registry(), &ddl, database.now_us).unwrap().0);
-        let (catalog, snapshots) = (database.catalog(), database.read_snapshots());
+        let catalog = database.catalog();
+        let snapshots = database.read_snapshots();
         let tables = ["E", "TOLLGATE_DECISIONS", "TOLLGATE_REVIEWS"].map(|name| catalog.find(name).unwrap());
         let mut stores = [(); 2].map(|()| (Store::new(catalog.clone()), Expiry::new(&catalog)));
         for (store, _) in &mut stores {
@@ -48,7 +49,8 @@ impl World {
             }
             store.release_to(store.mark());
         }
-        let (mut disk, store) = (MemoryDisk::default(), &mut stores[1].0);
+        let mut disk = MemoryDisk::default();
+        let store = &mut stores[1].0;
         let options = FlushOptions { tables: &tables.into(), bytes_min: 0, cache: &SegmentCache::new(0) };
         store.install(store.freeze().flush(options, &mut disk).unwrap());
         assert!(tables.iter().all(|table| store.has_disk_rows(*table)));
@@ -57,10 +59,12 @@ impl World {
 
     /// Runs expiry for several seconds on a day, and returns the number of rows left in each store.
     fn run(&mut self, day: i64) -> [u64; 2] {
-        let (registry, noon_us) =
-            (self.database.registry(), self.database.now_us + day * DAY_US + DAY_US / 2);
+        let registry = self.database.registry();
+        let noon_us = self.database.now_us + day * DAY_US + DAY_US / 2;
         self.stores.each_mut().map(|(store, expiry)| {
-            (0..30).for_each(|tick| expiry.run(store, registry, noon_us + tick * 500_000, &RETENTION));
+            for tick in 0..30 {
+                expiry.run(store, registry, noon_us + tick * 500_000, &RETENTION);
+            }
             store.memory().iter().map(|table| table.rows).sum()
         })
     }

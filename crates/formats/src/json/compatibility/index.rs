@@ -22,7 +22,8 @@ pub(super) fn build(document: &Document) -> Result<Index<'_>, String> {
         resources.entry(uri.clone()).or_insert(schema);
         pending.push((schema, name, uri));
     }
-    let (mut index, mut unresolved) = (Index::new(), Vec::new());
+    let mut index = Index::new();
+    let mut unresolved = Vec::new();
     loop {
         while let Some((schema, name, mut base)) = pending.pop() {
             if index.contains_key(&ptr::from_ref(schema)) {

@@ -62,7 +62,8 @@ fn widening_is_compatible_and_narrowing_is_not() {
         {$ref:#/x/a%20b,x:{a\\u0020b:{const:1}}} | {$ref:#n,$defs:{a:{$anchor:n,type:number}}} | 'const'";
     for case in cases.split(';') {
         let parts: Vec<_> = case.split('|').map(str::trim).collect();
-        let (narrow, wide) = (parse(parts[0]), parse(parts[1]));
+        let narrow = parse(parts[0]);
+        let wide = parse(parts[1]);
         assert_eq!(incompatibilities(&wide, &narrow).concat(), "", "{case}");
         let problem = incompatibilities(&narrow, &wide).concat();
         assert!(problem.contains(parts[2]), "{case}: {problem}");
@@ -122,7 +123,8 @@ fn comparisons_share_a_work_limit() {
     let schema =
         |json: Value| Schema::parse(&SchemaSource::new(SchemaType::Json, &json.to_string())).unwrap();
     let reader = schema(json!({"patternProperties": {"a".repeat(500): true}}));
-    let (writer, mut comparisons) = (schema(json!({"properties": {"b": true}})), Comparisons::default());
+    let writer = schema(json!({"properties": {"b": true}}));
+    let mut comparisons = Comparisons::default();
     assert_eq!(comparisons.incompatibilities(&reader, &writer), []);
     let first = (0..100).find_map(|_| comparisons.incompatibilities(&reader, &writer).pop());
     assert_eq!(first.unwrap().kind, "TOO_COMPLEX");

@@ -83,7 +83,8 @@ pub(super) struct RechargeSchedule {
 
 impl RechargeSchedule {
     pub(super) fn new(per_second: f64, cards: i32, random: SmallRng) -> RechargeSchedule {
-        let (stations, watch) = (StationChoice::default(), Stopwatch::start());
+        let stations = StationChoice::default();
+        let watch = Stopwatch::start();
         RechargeSchedule { pacer: Pacer::new(per_second, 0), cards, random, stations, watch }
     }
 

@@ -111,7 +111,8 @@ impl Sender {
         topic: &'static str,
         tally: &Arc<Mutex<CallTally>>,
     ) -> Result<Sender> {
-        let (mut config, window) = (client_config(kafka, &drive.server)?, drive.window);
+        let mut config = client_config(kafka, &drive.server)?;
+        let window = drive.window;
         config.set("client.id", "tollgate-simulator");
         config.set("acks", "all").set("enable.idempotence", "true").set("linger.ms", "5");
         config.set("message.timeout.ms", DELIVERY_MAX_MS);
@@ -182,7 +183,8 @@ pub fn payments(
     tally: &Arc<Mutex<CallTally>>,
 ) -> Result<()> {
     let sender = Sender::open(kafka, drive, PAYMENT_TOPIC, tally)?;
-    let (mut pacer, watch) = (Pacer::new(per_second, 0), Stopwatch::start());
+    let mut pacer = Pacer::new(per_second, 0);
+    let watch = Stopwatch::start();
     while drive.wait_until(watch.at(pacer.next_us())) {
         let now_us = watch.now_us();
         while let Some(due_us) = pacer.take(now_us) {
@@ -194,7 +196,8 @@ pub fn payments(
 }
 
 fn train_text(event: &TrainEvent, time_us: i64) -> String {
-    let (train, station) = (event.train_id, event.station_id);
+    let train = event.train_id;
+    let station = event.station_id;
     format!("{train},{station},{},{}", event.activity as i8, Value::Timestamp(time_us))
 }
 

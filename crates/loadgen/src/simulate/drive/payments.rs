@@ -210,7 +210,8 @@ mod tests {
     fn retries_reuse_payment_id() {
         let seen: Arc<Mutex<BTreeMap<String, u32>>> = Arc::default();
         let stop = Arc::new(StopSignal::default());
-        let (requests, stopper) = (seen.clone(), stop.clone());
+        let requests = seen.clone();
+        let stopper = stop.clone();
         let http = testing::listen_many(200, move |mut stream| {
             let mut request = Vec::new();
             let mut bytes = [0; 4096];

@@ -135,9 +135,10 @@ impl<'a> Replay<'a> {
 
         let (delay_us, step) = match decision.action.as_str() {
             "REVIEW" if at_us < self.end_us - BACKLOG_US => {
-                let (verdict, note) = match checkout.is_fraud {
-                    true => ("fraud", "The customer does not recognize this order"),
-                    false => ("genuine", "Customer confirmed it"),
+                let (verdict, note) = if checkout.is_fraud {
+                    ("fraud", "The customer does not recognize this order")
+                } else {
+                    ("genuine", "Customer confirmed it")
                 };
                 let body = to_value(ReviewRequest {
                     id: Some(id.clone()),
@@ -175,7 +176,8 @@ impl<'a> Replay<'a> {
 
 /// Continues the history in real time.
 pub fn checkouts(drive: &DriverContext, http: &ServerAddress) -> Result<()> {
-    let (client, mut shop) = (HttpClient::new(http, &Credentials::from_env()?)?, Shop::new(clock::entropy()));
+    let client = HttpClient::new(http, &Credentials::from_env()?)?;
+    let mut shop = Shop::new(clock::entropy());
     loop {
         // The user may have changed the pack's input fields, which must not stop the demo.
         if let Err(error) = request(&client, "POST", CHECKOUTS, &shop.ordinary()) {

@@ -86,7 +86,8 @@ mod tests {
         let seen: Arc<Mutex<Vec<Vec<Value>>>> = Arc::default();
         let stop = Arc::new(StopSignal::default());
         let server = {
-            let (seen, stop) = (seen.clone(), stop.clone());
+            let seen = seen.clone();
+            let stop = stop.clone();
             testing::serve(move |call, out| {
                 assert_eq!(call.name, "TRAIN_EVENTS.insert");
                 let params = ParamReader::new(call.params).unwrap();

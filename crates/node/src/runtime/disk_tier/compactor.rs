@@ -39,7 +39,8 @@ pub(in crate::runtime) fn start(tier: Arc<DiskTier>) -> Result<(Sender<Request>,
 
 fn run(tier: &DiskTier, requests: &Receiver<Request>) {
     let mut failed: BTreeMap<PartitionId, Instant> = BTreeMap::new();
-    let (mut purge, mut is_busy) = (None, false);
+    let mut purge = None;
+    let mut is_busy = false;
     loop {
         match requests.recv_timeout(if is_busy { Duration::ZERO } else { CHECK_INTERVAL }) {
             Ok(Request::Purge(reply)) => purge = Some((Vec::from_iter(tier.trees().into_keys()), reply)),

@@ -83,13 +83,17 @@ impl Snapshots {
     /// Selects the tables to flush, resizes the cache, sets the thresholds for backpressure and publishes the
     /// statistics.
     pub(super) fn balance_memory(&mut self) {
-        let (tier, tables) = (self.files.directory.tier.clone(), (self.source.tiered_tables)());
+        let tier = self.files.directory.tier.clone();
+        let tables = (self.source.tiered_tables)();
         let stats = tier.stats();
-        let (mut wake_bytes, mut stall_bytes, mut unflushed_bytes) = (u64::MAX, u64::MAX, 0);
+        let mut wake_bytes = u64::MAX;
+        let mut stall_bytes = u64::MAX;
+        let mut unflushed_bytes = 0;
         self.memory.is_short = false;
         if !tables.is_empty() || stats.files > 0 {
             unflushed_bytes = self.measure_unflushed(&tables);
-            let (limit, usage) = (tier.memory_limit_bytes, usage::usage(&self.source.config.data_dir));
+            let limit = tier.memory_limit_bytes;
+            let usage = usage::usage(&self.source.config.data_dir);
             let used = usage.used_bytes(limit);
             let other =
                 used.saturating_sub(unflushed_bytes + stats.cache_bytes) + tier.block_cache_capacity();
@@ -110,14 +114,17 @@ impl Snapshots {
     }
 
     fn measure_unflushed(&mut self, tables: &BTreeSet<TableId>) -> u64 {
-        let (now, partitions) = (Some(self.appended_bytes()), self.source.config.partitions);
+        let now = Some(self.appended_bytes());
+        let partitions = self.source.config.partitions;
         let state = &mut self.memory;
         if state.measured_at != [now; 2] || *state.tables != *tables || self.source.backpressure.is_active() {
-            (state.measured_at, state.tables) = ([state.measured_at[1], now], Arc::new(tables.clone()));
+            state.measured_at = [state.measured_at[1], now];
+            state.tables = Arc::new(tables.clone());
             state.unflushed_bytes.resize(partitions.into(), 0);
             let (reply, sizes) = crossbeam::channel::unbounded();
             for id in 0..partitions {
-                let (reply, tables) = (reply.clone(), state.tables.clone());
+                let reply = reply.clone();
+                let tables = state.tables.clone();
                 let has_unbuilt_indexes = state.has_unbuilt_indexes.clone();
                 let measure = move |it: &mut Partition| {
                     has_unbuilt_indexes.fetch_or(it.store().has_unbuilt_indexes(), Relaxed);

@@ -88,7 +88,8 @@ impl Snapshots {
             && self.purge_data_files()?
         {
             self.save_scrub(Scrub { done_index: seal.wanted_index, ..scrub })?;
-            (self.seal, self.purge) = (None, None);
+            self.seal = None;
+            self.purge = None;
             tracing::info!("purged deleted rows from the log and the snapshots");
         }
         Ok(())

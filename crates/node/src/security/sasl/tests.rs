@@ -116,7 +116,9 @@ fn random_users_authenticate_only_with_correct_password() {
             let length = random.random_range(1..20);
             (0..length).map(|_| letters[random.random_range(0..letters.len())]).collect()
         };
-        let (user, password, other) = (text(), text(), text() + "x");
+        let user = text();
+        let password = text();
+        let other = text() + "x";
         let users = OneUser::new(&user, &password, SALT);
         for mechanism in SCRAM {
             for header in ["n,,", "y,,"] {
@@ -175,7 +177,8 @@ fn truncated_and_changed_messages_do_not_authenticate() {
         attempts.extend((0..first.len()).map(|length| (first[..length].to_vec(), last.clone())));
         attempts.extend((0..last.len()).map(|length| (first.clone(), last[..length].to_vec())));
         for _ in 0..2000 {
-            let (mut first, mut last) = (first.clone(), last.clone());
+            let mut first = first.clone();
+            let mut last = last.clone();
             let changed = if random.random() { &mut first } else { &mut last };
             let at = random.random_range(0..changed.len());
             changed[at] ^= random.random_range(1..=255u8);

@@ -105,7 +105,8 @@ impl Outbox {
     /// Queues a `Persist` effect and returns the change number that `Groups::persisted` will acknowledge.
     pub(super) fn persist(&mut self, group: &str, state: Option<Vec<u8>>, has_members: bool) -> u64 {
         self.changes += 1;
-        let (group, change) = (group.to_owned(), self.changes);
+        let group = group.to_owned();
+        let change = self.changes;
         self.effects.push(Effect::Persist { group, change, state, has_members });
         self.changes
     }

@@ -142,7 +142,8 @@ fn write_frame(
     out: &mut Out,
     write: impl FnOnce(&mut Out) -> Result<(), ProtocolError>,
 ) -> Result<(), ProtocolError> {
-    let (mark, before) = (out.mark(), out.len());
+    let mark = out.mark();
+    let before = out.len();
     let at = out.bytes.len();
     out.bytes.extend_from_slice(&[0; 4]);
     let written = write(out).and_then(|()| {

@@ -100,7 +100,9 @@ impl Buf for Parts {
 
     fn chunks_vectored<'a>(&'a self, slices: &mut [IoSlice<'a>]) -> usize {
         let count = self.parts.len().min(slices.len());
-        slices.iter_mut().zip(&self.parts).for_each(|(slice, part)| *slice = IoSlice::new(part));
+        for (slice, part) in slices.iter_mut().zip(&self.parts) {
+            *slice = IoSlice::new(part);
+        }
         count
     }
 
@@ -127,7 +129,8 @@ mod tests {
     fn random_operations_match_vec_model() {
         let mut random = SmallRng::seed_from_u64(4);
         for _ in 0..300 {
-            let (mut out, mut model) = (Out::default(), Vec::new());
+            let mut out = Out::default();
+            let mut model = Vec::new();
             for _ in 0..random.random_range(0..20) {
                 let length = random.random_range(0..3 * PIECE_BYTES_MIN);
                 let bytes: Vec<u8> = (0..length).map(|at| (at * 7 + model.len()) as u8).collect();
@@ -150,7 +153,8 @@ mod tests {
                 model.extend_from_slice(&bytes);
             }
             assert_eq!(out.len(), model.len());
-            let (mut parts, mut sent) = (out.into_parts(), Vec::new());
+            let mut parts = out.into_parts();
+            let mut sent = Vec::new();
             while parts.has_remaining() {
                 let mut slices = [IoSlice::new(&[]); 3];
                 let count = parts.chunks_vectored(&mut slices);

@@ -195,7 +195,8 @@ impl Reader {
         let Some(count) = self.length()? else {
             return Ok(None);
         };
-        let (field, left) = (self.field, self.rest.len());
+        let field = self.field;
+        let left = self.rest.len();
         if count > left / element_bytes_min.max(1) {
             return Err(ProtocolError::Count { field, count, left });
         }

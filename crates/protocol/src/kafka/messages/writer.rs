@@ -124,7 +124,9 @@ impl<'out> Writer<'out> {
     /// Writes the concatenation of `pieces` as one length-prefixed value.
     pub fn pieces(&mut self, pieces: &[Bytes]) {
         self.length(Some(pieces.iter().map(Bytes::len).fold(0, usize::saturating_add)));
-        pieces.iter().for_each(|piece| self.out.put(piece));
+        for piece in pieces.iter() {
+            self.out.put(piece);
+        }
     }
 
     pub fn nullable_array<T>(&mut self, elements: Option<&[T]>, mut write: impl FnMut(&mut Writer<'_>, &T)) {

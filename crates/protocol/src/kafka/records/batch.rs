@@ -51,9 +51,10 @@ impl BatchHeader {
 
     /// Returns the timestamp of a record with the given delta.
     pub fn time_ms(&self, timestamp_delta_ms: i64) -> i64 {
-        match self.is_log_append_time() {
-            true => self.max_timestamp_ms,
-            false => self.base_timestamp_ms.saturating_add(timestamp_delta_ms),
+        if self.is_log_append_time() {
+            self.max_timestamp_ms
+        } else {
+            self.base_timestamp_ms.saturating_add(timestamp_delta_ms)
         }
     }
 

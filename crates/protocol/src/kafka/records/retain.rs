@@ -29,7 +29,8 @@ pub fn retain(
     bytes_max: usize,
     mut keep: impl FnMut(&Record) -> bool,
 ) -> Result<Retained, RecordsError> {
-    let (mut records, mut encoded) = (Vec::new(), Vec::new());
+    let mut records = Vec::new();
+    let mut encoded = Vec::new();
     let mut count: i32 = 0;
     for record in batch.records(bytes_max)? {
         let record = record?;

@@ -77,7 +77,8 @@ fn batches_round_trip() {
         let compression = Compression::ALL[round % Compression::ALL.len()];
         let producer = Producer { id: rng.random(), epoch: rng.random(), base_sequence: rng.random() };
         let mut batch = write(&records, compression, Some(producer));
-        let (offset, epoch) = (rng.random(), rng.random());
+        let offset = rng.random();
+        let epoch = rng.random();
         set_log_position(&mut batch, offset, epoch);
         let (head, decoded) = read(&batch).unwrap_or_else(|error| panic!("{compression:?}: {error}"));
         assert_eq!(decoded, records);
@@ -99,14 +100,16 @@ fn batches_round_trip() {
 fn push_with_matches_push() {
     let mut rng = SmallRng::seed_from_u64(3);
     for _ in 0..300 {
-        let (mut whole, mut in_place) = (BatchWriter::new(), BatchWriter::new());
+        let mut whole = BatchWriter::new();
+        let mut in_place = BatchWriter::new();
         for _ in 0..rng.random_range(1..20) {
             let edge = [0, 1 << 6, 1 << 13, 1 << 20][rng.random_range(0..4)];
             let length = (edge + rng.random_range(0_usize..24)).saturating_sub(12);
             let value = vec![rng.random(); length];
             let key = random_bytes(&mut rng);
             let timestamp_ms = rng.random::<i64>() >> rng.random_range(0..64);
-            let (key, headers) = (key.as_deref(), &[][..]);
+            let key = key.as_deref();
+            let headers = &[][..];
             whole.push(&NewRecord { timestamp_ms, key, value: Some(&value), headers });
             in_place.push_with(timestamp_ms, key, |out| out.extend_from_slice(&value));
         }

@@ -82,8 +82,10 @@ pub(super) fn age(end: i64, start: i64, zone: &TimeZone) -> Result<Interval> {
     if end < start {
         return age(start, end, zone)?.negated();
     }
-    let (end, start) = (to_local(end, zone), to_local(start, zone));
-    let (last, first) = (date_of(end), date_of(start));
+    let end = to_local(end, zone);
+    let start = to_local(start, zone);
+    let last = date_of(end);
+    let first = date_of(start);
     let time = end.rem_euclid(DAY) - start.rem_euclid(DAY);
     let days = i64::from(last.day) - i64::from(first.day) + time.div_euclid(DAY);
     let borrowed = i64::from(days < 0);

@@ -192,7 +192,8 @@ pub(super) fn date_part(unit: &str, value: &Datum, from: SqlType, zone: &TimeZon
     let unit = Unit::named(unit)?;
     let from = if from == SqlType::Date && unit != Unit::Julian { SqlType::LocalTimestamp } else { from };
     let (number, scale) = field(unit, value, from, zone)?;
-    let (divisor, fraction) = (f64::from(10_u32.pow(scale.into())), number % i128::from(SECOND));
+    let divisor = f64::from(10_u32.pow(scale.into()));
+    let fraction = number % i128::from(SECOND);
     // The parts are converted separately, which determines the last digit.
     Ok(Datum::Float(match (unit, value) {
         (Unit::Epoch, Datum::Interval(interval)) => calendar_seconds(*interval)
@@ -215,7 +216,8 @@ pub(super) fn truncation_unit(name: &str) -> Result<Unit> {
 
 /// Truncates a timestamp in local time. Units below a day keep the offset of the original.
 pub(super) fn truncate(unit: &str, micros: i64, zone: &TimeZone) -> Result<i64> {
-    let (unit, local) = (truncation_unit(unit)?, to_local(micros, zone));
+    let unit = truncation_unit(unit)?;
+    let local = to_local(micros, zone);
     let days = local.div_euclid(DAY);
     let start = match unit {
         _ if unit < Unit::Day => {

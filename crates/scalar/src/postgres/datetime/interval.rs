@@ -18,13 +18,15 @@ impl Interval {
 
     /// Returns the sum.
     pub fn plus(self, other: Interval) -> Result<Interval> {
-        let (left, right) = (self.parts(), other.parts());
+        let left = self.parts();
+        let right = other.parts();
         Interval::checked(left[0] + right[0], left[1] + right[1], left[2] + right[2])
     }
 
     /// Returns the difference.
     pub fn minus(self, other: Interval) -> Result<Interval> {
-        let (left, right) = (self.parts(), other.parts());
+        let left = self.parts();
+        let right = other.parts();
         Interval::checked(left[0] - right[0], left[1] - right[1], left[2] - right[2])
     }
 
@@ -62,7 +64,8 @@ impl Interval {
 
     /// Converts each 24 hours to a day.
     pub(super) fn justify_hours(self) -> Result<Interval> {
-        let ([months, days, micros], day) = (self.parts(), i128::from(DAY));
+        let [months, days, micros] = self.parts();
+        let day = i128::from(DAY);
         Interval::checked(months, (days * day + micros) / day, (days * day + micros) % day)
     }
 
@@ -74,7 +77,8 @@ impl Interval {
 
     /// Converts both hours and days, and gives all parts the same sign.
     pub(super) fn justify(self) -> Result<Interval> {
-        let (length, day) = (self.length_us(), i128::from(DAY));
+        let length = self.length_us();
+        let day = i128::from(DAY);
         Interval::checked(length / day / 30, length / day % 30, length % day)
     }
 }

@@ -80,7 +80,8 @@ impl Sum {
 
     /// Reads the words from right to left, because a number gets its unit from what follows it.
     fn add_words(&mut self, text: &str, qualifier: [Unit; 2]) -> Option<()> {
-        let (mut words, mut unit) = (words(text)?, qualifier[1]);
+        let mut words = words(text)?;
+        let mut unit = qualifier[1];
         let is_ago = words.pop_if(|(_, word)| *word == "ago").is_some();
         for (sign, word) in words.into_iter().rev() {
             if word.starts_with(char::is_alphabetic) {
@@ -110,7 +111,9 @@ impl Sum {
             }
         }
         if is_ago {
-            (self.months, self.days, self.micros) = (-self.months, -self.days, -self.micros);
+            self.months = -self.months;
+            self.days = -self.days;
+            self.micros = -self.micros;
         }
         Some(())
     }

@@ -304,8 +304,10 @@ fn overlaps(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
 }
 
 fn series(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<RowIterator> {
-    let (last, step) = (arguments[1].integer(), arguments[2].interval());
-    let (direction, zone) = (step.length_us().cmp(&0), zone_of(call.types[0], call.zone).clone());
+    let last = arguments[1].integer();
+    let step = arguments[2].interval();
+    let direction = step.length_us().cmp(&0);
+    let zone = zone_of(call.types[0], call.zone).clone();
     if direction.is_eq() {
         return Err(SqlError::coded("22023", "step size cannot equal zero"));
     }

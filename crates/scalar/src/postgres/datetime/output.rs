@@ -39,7 +39,9 @@ fn format_value(datum: &Datum, from: SqlType, zone: &TimeZone, is_json: bool) ->
 
 /// Appends a prefix and the zero-padded magnitude of a number. This is faster than `write!`.
 fn push_number(out: &mut String, prefix: &str, number: i64, width: usize) {
-    let (mut digits, mut start, mut rest) = ([b'0'; 20], 20, number.unsigned_abs());
+    let mut digits = [b'0'; 20];
+    let mut start = 20;
+    let mut rest = number.unsigned_abs();
     while rest > 0 {
         start -= 1;
         digits[start] += (rest % 10) as u8;

@@ -161,8 +161,10 @@ impl Parts<'_> {
     }
 
     fn format_text(&self, field: Field<'_>) -> Option<String> {
-        let (is_pm, is_bc) = (usize::from(self.time % DAY >= 12 * HOUR), usize::from(self.year <= 0));
-        let (month, offset) = ((self.month - 1) as usize, format_offset(self.offset, 2));
+        let is_pm = usize::from(self.time % DAY >= 12 * HOUR);
+        let is_bc = usize::from(self.year <= 0);
+        let month = (self.month - 1) as usize;
+        let offset = format_offset(self.offset, 2);
         let (text, width) = match field.name {
             "FX" => ("", 0),
             "AM" | "PM" => (["AM", "PM"][is_pm], 0),
@@ -203,17 +205,19 @@ pub(super) fn to_char(value: &Datum, template: &str, zone: Option<&TimeZone>) ->
     let abbreviation = info.as_ref().map_or("", |info| info.abbreviation());
     let offset = zone.map_or(0, |zone| offset_at(value.integer(), zone));
     let ([year, month, day, day_of_year, time], days) = if let Datum::Interval(interval) = value {
-        let (months, days) = (i64::from(interval.months), i64::from(interval.days));
+        let months = i64::from(interval.months);
+        let days = i64::from(interval.days);
         ([months / 12, months % 12, days, months * 30 + days, interval.micros], None)
     } else {
         let local = value.integer().saturating_add(offset);
-        let (date, time) = (date_of(local), local.rem_euclid(DAY));
+        let date = date_of(local);
+        let time = local.rem_euclid(DAY);
         let fields =
             [date.year.into(), date.month.into(), date.day.into(), date.days_since_new_year() + 1, time];
         (fields, Some(local.div_euclid(DAY)))
     };
-    let (parts, mut out) =
-        (Parts { year, month, day, day_of_year, time, days, offset, abbreviation }, String::new());
+    let parts = Parts { year, month, day, day_of_year, time, days, offset, abbreviation };
+    let mut out = String::new();
     for item in items(template) {
         match item {
             Item::Literal { character, .. } => out.push(character),

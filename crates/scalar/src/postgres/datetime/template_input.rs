@@ -102,7 +102,9 @@ impl Reader<'_> {
         let number = self.rest.get(..length).and_then(|digits| digits.parse::<i32>().ok());
         let number = number.ok_or_else(|| self.mismatch(field))?;
         self.rest = &self.rest[length..];
-        field.suffix.chars().for_each(|_| self.skip_character());
+        for _ in field.suffix.chars() {
+            self.skip_character();
+        }
         Ok((number.into(), length))
     }
 
@@ -180,7 +182,8 @@ impl Reader<'_> {
             };
             return Ok((first - days_since_monday(first) + (week - 1) * 7 + day).saturating_mul(DAY));
         }
-        let (mut month, mut day) = (self.get("MM").unwrap_or(1), self.get("DD").unwrap_or(1));
+        let mut month = self.get("MM").unwrap_or(1);
+        let mut day = self.get("DD").unwrap_or(1);
         if self.get("DDD").is_some() {
             let date = date_of(make_date(year, 1, 1)? + (self.bounded("DDD", 367)? - 1) * DAY);
             if year == 0 || i64::from(date.year) != year {

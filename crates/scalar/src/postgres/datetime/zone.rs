@@ -66,7 +66,8 @@ pub(super) fn fixed(offset: i64) -> Option<TimeZone> {
 
 /// Parses `[+-]h[:mm[:ss]]`.
 pub(super) fn parse_offset(text: &str) -> Option<i64> {
-    let (mut parts, mut offset) = (text.strip_prefix(['+', '-']).unwrap_or(text).split(':'), 0);
+    let mut parts = text.strip_prefix(['+', '-']).unwrap_or(text).split(':');
+    let mut offset = 0;
     for (unit, part) in [HOUR, MINUTE, SECOND].into_iter().zip(&mut parts) {
         offset += unit * super::input::digits(part).filter(|count| *count < 60)?;
     }

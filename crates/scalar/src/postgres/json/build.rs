@@ -24,7 +24,9 @@ pub(super) const BOUND: &[BoundEntry] = &[
 
 /// Returns the function that converts a row to `json`. Its arguments are alternating names and values.
 pub fn row_to_json(parameters: &[SqlType], zone: &TimeZone) -> Function {
-    let (types, result, zone) = (parameters.to_vec(), SqlType::Json, zone.clone());
+    let types = parameters.to_vec();
+    let result = SqlType::Json;
+    let zone = zone.clone();
     let function = Function::typed("row_to_json", parameters, result, move |arguments, budget| {
         build_object(arguments, [":", ","], &mut Call { budget, types: &types, result, zone: &zone })
     });

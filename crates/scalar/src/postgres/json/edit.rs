@@ -57,7 +57,8 @@ fn container<'t>(datum: &'t Datum, budget: &mut Budget<'_>) -> Result<Json<'t>> 
 }
 
 fn remove_keys(datum: &Datum, keys: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
-    let (mut json, keys) = (container(datum, budget)?, strings(keys, budget)?);
+    let mut json = container(datum, budget)?;
+    let keys = strings(keys, budget)?;
     json.children.retain(|child| super::label(json.kind, child).is_none_or(|label| !keys.contains(&*label)));
     json.into_jsonb()
 }
@@ -70,13 +71,15 @@ fn strip_nulls(json: Json<'_>) -> Json<'_> {
 
 /// Applies an edit. The arguments are the document, the path and, except for a removal, the new value.
 fn edit(arguments: &[Datum], edit: Edit, budget: &mut Budget<'_>) -> Result<Datum> {
-    let (mut root, path) = (container(&arguments[0], budget)?, arguments[1].elements());
+    let mut root = container(&arguments[0], budget)?;
+    let path = arguments[1].elements();
     if root.children.is_empty() && matches!(edit, Edit::Remove | Edit::Replace) {
         return Ok(arguments[0].clone());
     }
     let mut json = &mut root;
     for (position, step) in (1..).zip(path) {
-        let (key, is_array) = (step.as_str(), json.kind == Kind::Array);
+        let key = step.as_str();
+        let is_array = json.kind == Kind::Array;
         if step.is_null() {
             return Err(SqlError::coded("22004", format!("path element {position} must not be NULL")));
         } else if is_array && subscript(key).is_none() {

@@ -136,7 +136,8 @@ fn array_length(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
 }
 
 fn contains(whole: &Datum, part: &Datum, budget: &mut Budget<'_>) -> Result<Datum> {
-    let (whole, part) = (Json::of(whole, budget)?, Json::of(part, budget)?);
+    let whole = Json::of(whole, budget)?;
+    let part = Json::of(part, budget)?;
     let part = if whole.kind == Kind::Array { wrap_scalar(part) } else { part };
     jsonb::contains(&whole, &part, budget).map(Datum::from)
 }
@@ -161,7 +162,8 @@ fn strings<'d>(values: &'d [Datum], budget: &mut Budget<'_>) -> Result<BTreeSet<
 }
 
 fn exists(datum: &Datum, keys: &[Datum], needs_all: bool, budget: &mut Budget<'_>) -> Result<Datum> {
-    let (json, mut missing) = (wrap_scalar(Json::of(datum, budget)?), strings(keys, budget)?);
+    let json = wrap_scalar(Json::of(datum, budget)?);
+    let mut missing = strings(keys, budget)?;
     let labels = json.children.iter().filter_map(|child| label(json.kind, child));
     let found = labels.filter(|label| missing.remove(&**label)).count();
     Ok(if needs_all { missing.is_empty() } else { found > 0 }.into())

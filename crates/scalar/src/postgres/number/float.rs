@@ -53,7 +53,8 @@ pub(super) const ENTRIES: &[Entry] = &[
         checked(x.exp(), x.is_infinite(), x.is_infinite())
     }),
     ("^ power pow", "float8, float8 -> float8", |a| {
-        let (x, y) = (a[0].float(), a[1].float());
+        let x = a[0].float();
+        let y = a[1].float();
         check_power(x, y < 0.0, y.floor() == y || y.is_nan())?;
         let has_infinity = x.is_infinite() || y.is_infinite();
         checked(x.powf(y), has_infinity, has_infinity || x == 0.0)
@@ -95,7 +96,8 @@ pub(super) fn checked(result: f64, may_be_infinite: bool, may_be_zero: bool) -> 
 
 #[inline]
 pub(super) fn arithmetic(op: ArithmeticOp, sql_type: SqlType, left: &Datum, right: &Datum) -> Result<Datum> {
-    let (x, y) = (left.float(), right.float());
+    let x = left.float();
+    let y = right.float();
     let (result, may_be_zero) = match op {
         Add => (x + y, true),
         Subtract => (x - y, true),

@@ -44,7 +44,8 @@ struct Template {
 }
 
 fn float_to_char(arguments: &[Datum], sql_type: SqlType) -> Result<Datum> {
-    let (number, template) = (arguments[0].float(), Template::parse(arguments[1].as_str())?);
+    let number = arguments[0].float();
+    let template = Template::parse(arguments[1].as_str())?;
     if !number.is_finite() {
         return Err(SqlError::unsupported("to_char of NaN or infinity"));
     }
@@ -60,7 +61,9 @@ impl Template {
                 format!("number format exceeds {TEMPLATE_BYTES_MAX} bytes"),
             ));
         }
-        let (mut template, mut rest, mut is_quoted) = (Template::default(), text, false);
+        let mut template = Template::default();
+        let mut rest = text;
+        let mut is_quoted = false;
         while let Some(first) = rest.chars().next() {
             let is_next = |pattern: &&str| {
                 let lowercase = pattern.bytes().map(|byte| byte.to_ascii_lowercase());
@@ -91,7 +94,8 @@ impl Template {
 
     /// Appends a pattern. Returns `None` if it is unsupported or misplaced.
     fn push(&mut self, pattern: &str) -> Option<()> {
-        let (position, has_point) = (self.width + self.places, self.items.contains(&Item::Point));
+        let position = self.width + self.places;
+        let has_point = self.items.contains(&Item::Point);
         let is_closed = self.signs.is_some_and(|[_, (_, suffix)]| !suffix.is_empty());
         match pattern {
             "9" | "0" if !is_closed => {
@@ -146,7 +150,9 @@ impl Template {
                            from the format, or cast the value to numeric";
             return Err(SqlError::coded("0A000", message));
         }
-        let (mut out, mut position, mut suffix_at) = (String::new(), 0, None);
+        let mut out = String::new();
+        let mut position = 0;
+        let mut suffix_at = None;
         for item in &self.items {
             let (text, is_number) = match *item {
                 Item::Digit if (start..end).contains(&position) => (&digits[position..=position], true),

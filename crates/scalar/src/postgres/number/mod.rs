@@ -147,7 +147,8 @@ fn round(arguments: &[Datum], rounding: Rounding) -> Result<Datum> {
 }
 
 fn gcd(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
-    let (mut left, mut right) = (arguments[0].numeric(), arguments[1].numeric());
+    let mut left = arguments[0].numeric();
+    let mut right = arguments[1].numeric();
     while right.signum() != 0 {
         budget.spend(8 + right.extra_bytes())?;
         (right, left) = (left.remainder(&right)?, right);
@@ -167,7 +168,10 @@ fn lcm(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Numeric> {
 
 /// Implements `width_bucket(value, start, end, count)`. `inside` handles a value between the bounds.
 fn width_bucket(arguments: &[Datum], inside: impl FnOnce() -> Result<Option<i64>>) -> Result<Datum> {
-    let (value, start, end, count) = (&arguments[0], &arguments[1], &arguments[2], arguments[3].integer());
+    let value = &arguments[0];
+    let start = &arguments[1];
+    let end = &arguments[2];
+    let count = arguments[3].integer();
     if count <= 0 || start == end {
         return Err(SqlError::coded("2201G", "width_bucket requires different bounds and a positive count"));
     }
@@ -180,7 +184,8 @@ fn width_bucket(arguments: &[Datum], inside: impl FnOnce() -> Result<Option<i64>
 }
 
 fn series(arguments: &[Datum], sql_type: SqlType) -> Result<RowIterator> {
-    let (last, step) = (arguments[1].clone(), arguments.get(2).cloned().unwrap_or(Datum::Integer(1)));
+    let last = arguments[1].clone();
+    let step = arguments.get(2).cloned().unwrap_or(Datum::Integer(1));
     let direction = step.numeric().signum().cmp(&0);
     if direction.is_eq() {
         return Err(SqlError::coded("22023", "step size cannot equal zero"));

@@ -33,7 +33,8 @@ impl PowerSums {
         is_root: bool,
         budget: &mut Budget<'_>,
     ) -> Result<Datum> {
-        let ([sum, squares], count) = (&self.0, Numeric::from(count));
+        let [sum, squares] = &self.0;
+        let count = Numeric::from(count);
         let spread = squares.times(&count)?.minus(&sum.times(sum)?)?;
         if spread.signum() == 0 {
             return Ok(Numeric::ZERO.into());

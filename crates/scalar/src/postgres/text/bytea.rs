@@ -109,7 +109,8 @@ fn decode_hex(text: &str) -> Result<Datum> {
             format!("invalid hexadecimal data '{text:.40}'; expected two digits per byte"),
         )
     };
-    let (mut bytes, mut digits) = (Vec::new(), text.chars());
+    let mut bytes = Vec::new();
+    let mut digits = text.chars();
     while let Some(high) = digits.find(|c| !SPACE.contains(c)) {
         let pair = high.to_digit(16).zip(digits.next().and_then(|low| low.to_digit(16)));
         bytes.push(pair.map(|(high, low)| (16 * high + low) as u8).ok_or_else(invalid)?);
@@ -130,7 +131,8 @@ fn encode_escape(bytes: &[u8]) -> String {
 }
 
 fn decode_escape(text: &str) -> Result<Datum> {
-    let (mut bytes, mut rest) = (Vec::new(), text.as_bytes());
+    let mut bytes = Vec::new();
+    let mut rest = text.as_bytes();
     loop {
         let (byte, length) = match *rest {
             [] => return binary(&bytes),

@@ -57,7 +57,8 @@ pub fn quote_literal(text: &str) -> String {
 /// Splits a qualified name into its identifiers.
 fn parse_ident(name: &str) -> Result<Datum> {
     let invalid = || SqlError::coded("22023", format!("'{name:.40}' is not a valid identifier"));
-    let (mut parts, mut tokens) = (Builder::default(), Lexer::new(name));
+    let mut parts = Builder::default();
+    let mut tokens = Lexer::new(name);
     loop {
         let token = tokens.next().ok_or_else(invalid)?;
         parts.push(Datum::text(match (token.kind, token.text.as_bytes()) {
@@ -96,7 +97,9 @@ fn pretty_size(arguments: &[Datum]) -> Result<Datum> {
 /// Implements `format`. A specifier has the form `%[position$][-][width]type`.
 fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
     let invalid = |message| SqlError::coded("22023", message);
-    let (mut result, mut rest, mut previous) = (String::new(), arguments[0].as_str(), 0);
+    let mut result = String::new();
+    let mut rest = arguments[0].as_str();
+    let mut previous = 0;
     let mut argument = |position: Option<usize>| {
         previous = position.unwrap_or(previous + 1);
         match arguments.get(previous) {
@@ -116,7 +119,8 @@ fn format(arguments: &[Datum], call: &mut Call<'_, '_>) -> Result<Datum> {
             result.push('%');
             continue;
         }
-        let (position, is_left_aligned) = (number(&mut rest, "$"), rest.starts_with('-'));
+        let position = number(&mut rest, "$");
+        let is_left_aligned = rest.starts_with('-');
         rest = rest.trim_start_matches('-');
         let width = if skip(&mut rest, '*') {
             let width = argument(number(&mut rest, "$"))?.map_or(Ok(0), |width| width.trim().parse::<i32>());

@@ -23,7 +23,8 @@ pub(super) fn checked_like(
 /// Returns whether the whole string matches. `%` matches any sequence of characters and `_` any single
 /// character.
 fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>) -> Result<bool> {
-    let (mut text, mut pattern) = (text.chars(), pattern.chars());
+    let mut text = text.chars();
+    let mut pattern = pattern.chars();
     // The backtracking point: the positions in the string and the pattern after the last `%`.
     let mut retry = None;
     loop {
@@ -44,7 +45,8 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
             if from.next().is_none() {
                 return Ok(false);
             }
-            (text, pattern) = (from.clone(), rest.clone());
+            text = from.clone();
+            pattern = rest.clone();
         }
     }
 }
@@ -83,7 +85,8 @@ mod tests {
             let pattern = random(&['a', 'b', 'é', '%', '_'], 6);
             let expected = naive(&text, &pattern);
             matched += u32::from(expected);
-            let (text, pattern): (String, String) = (text.iter().collect(), pattern.iter().collect());
+            let text: String = text.iter().collect();
+            let pattern: String = pattern.iter().collect();
             assert_eq!(like(&text, &pattern, None), expected, "{text} LIKE {pattern}");
         }
         assert!(matched > 1_000);

@@ -52,17 +52,20 @@ const PLAIN: &[Entry] = &[
         text(substring(a[0].as_str(), a[1].integer(), count))
     }),
     ("left", "text, int4 -> text", |a| {
-        let (whole, count) = (a[0].as_str(), a[1].integer());
+        let whole = a[0].as_str();
+        let count = a[1].integer();
         text(substring(whole, 1, Some(if count < 0 { length(whole) + count } else { count })))
     }),
     ("right", "text, int4 -> text", |a| {
-        let (whole, count) = (a[0].as_str(), a[1].integer());
+        let whole = a[0].as_str();
+        let count = a[1].integer();
         // The smallest integer wraps around when PostgreSQL negates it.
         let skipped = if count < 0 { (count as i32).wrapping_neg().into() } else { length(whole) - count };
         text(substring(whole, skipped + 1, None))
     }),
     ("overlay", "text, text, int4, int4? -> text", |a| {
-        let (whole, new) = (a[0].as_str(), a[1].as_str());
+        let whole = a[0].as_str();
+        let new = a[1].as_str();
         let (before, after) = overlay_bounds(a, length(new))?;
         text(&[substring(whole, 1, Some(before)), new, substring(whole, after, None)].concat())
     }),
@@ -102,7 +105,8 @@ const PLAIN: &[Entry] = &[
 const METERED: &[MeteredEntry] = &[
     ("string_to_array", "text, text, text? => text[]", string_to_array),
     ("translate", "text, text, text -> text", |a, budget| {
-        let (mut replacements, mut to) = (BTreeMap::new(), a[2].as_str().chars());
+        let mut replacements = BTreeMap::new();
+        let mut to = a[2].as_str().chars();
         for from in a[1].as_str().chars() {
             budget.spend(8)?;
             replacements.entry(from).or_insert(to.next());
@@ -164,7 +168,8 @@ fn substring_length(count: i64) -> Result<i64> {
 
 /// Returns the length of the prefix that OVERLAY retains, and the position of the suffix.
 fn overlay_bounds(arguments: &[Datum], new_length: i64) -> Result<(i64, i64)> {
-    let (from, count) = (arguments[2].integer(), arguments.get(3).map_or(new_length, Datum::integer));
+    let from = arguments[2].integer();
+    let count = arguments.get(3).map_or(new_length, Datum::integer);
     if from < 1 {
         return Err(SqlError::coded("22011", "OVERLAY position must be greater than zero"));
     }
@@ -242,7 +247,8 @@ mod tests {
     #[test]
     fn expensive_calls_are_interrupted_or_rejected() {
         use SqlType::{Jsonb, Text};
-        let (long, numbers) = (&*"a".repeat(20_000), &*format!("{:?}", Vec::from_iter(0..5_000)));
+        let long = &*"a".repeat(20_000);
+        let numbers = &*format!("{:?}", Vec::from_iter(0..5_000));
         for (name, sql_type, arguments, expected) in [
             ("~", Text, &[long, "(a{255}){100}b"][..], "canceled"),
             ("~", Text, &[long, "(?=.*(?=.*(?<=.*b)))"], "canceled"),

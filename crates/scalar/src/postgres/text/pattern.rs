@@ -44,7 +44,8 @@ pub(super) const METERED: &[MeteredEntry] = &[
     }),
     ("regexp_split_to_array", "text, text, text? -> text[]", split),
     ("regexp_count", "text, text, int4?, text? -> int4", |a, budget| {
-        let (mut matches, mut count) = (regex(a, 3, budget)?.matches(a[0].as_str(), start(a.get(2))?), 0);
+        let mut matches = regex(a, 3, budget)?.matches(a[0].as_str(), start(a.get(2))?);
+        let mut count = 0;
         while matches.next(budget)?.is_some() {
             count += 1;
         }
@@ -67,7 +68,8 @@ pub(super) const SETS: &[SetEntry] = &[
         array::rows(split(a, call.budget)?, call.budget)
     }),
     ("regexp_matches", "text, text, text? -> text[]", |a, call| {
-        let (flags, mut all) = (Flags::parse(a.get(2).map_or("", Datum::as_str))?, Builder::default());
+        let flags = Flags::parse(a.get(2).map_or("", Datum::as_str))?;
+        let mut all = Builder::default();
         let mut matches = Regex::cached(a[1].as_str(), flags, call.budget)?.matches(a[0].as_str(), 0);
         while let groups @ Datum::Array(_) = next_groups(&mut matches, call.budget)? {
             all.push(groups)?;
@@ -106,7 +108,8 @@ fn escape(arguments: &[Datum]) -> Result<Option<char>> {
 
 /// Rewrites a pattern so that its escape character is the backslash.
 fn with_backslashes(pattern: &str, escape: Option<char>) -> String {
-    let (mut rewritten, mut characters) = (String::with_capacity(pattern.len()), pattern.chars());
+    let mut rewritten = String::with_capacity(pattern.len());
+    let mut characters = pattern.chars();
     while let Some(character) = characters.next() {
         match character {
             _ if Some(character) == escape => rewritten.extend(['\\'].into_iter().chain(characters.next())),
@@ -135,8 +138,10 @@ fn like(text: &str, pattern: &str, escape: Option<char>, budget: &mut Budget<'_>
 /// Compiles a SIMILAR TO pattern. The part between two escaped double quotes becomes a capture group.
 fn similar(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Rc<Regex>> {
     let pattern = with_backslashes(arguments[1].as_str(), escape(arguments)?);
-    let (mut regex, mut characters) = ("^(?:".to_string(), pattern.chars().peekable());
-    let (mut separators, mut brackets) = (["){1,1}?(", "){1,1}(?:"].into_iter(), 0);
+    let mut regex = "^(?:".to_string();
+    let mut characters = pattern.chars().peekable();
+    let mut separators = ["){1,1}?(", "){1,1}(?:"].into_iter();
+    let mut brackets = 0;
     let too_many =
         || SqlError::coded("2200C", "a SIMILAR pattern can have at most two escaped double quotes");
     while let Some(character) = characters.next() {
@@ -225,7 +230,8 @@ fn replace(
     let default = Datum::Integer((!flags.is_global).into());
     let wanted = at_least(0, selection.get(1).or(Some(&default)), "the match number")?;
     let mut matches = Regex::cached(pattern, flags, budget)?.matches(whole, start(selection.first())?);
-    let (mut replaced, mut end) = (String::new(), 0);
+    let mut replaced = String::new();
+    let mut end = 0;
     for number in (1..).take_while(|number| wanted == 0 || *number <= wanted) {
         let Some(found) = matches.next(budget)? else { break };
         if number < wanted {
@@ -251,7 +257,9 @@ fn replace(
 }
 
 fn split(arguments: &[Datum], budget: &mut Budget<'_>) -> Result<Datum> {
-    let (whole, mut parts, mut end) = (arguments[0].as_str(), Builder::default(), 0);
+    let whole = arguments[0].as_str();
+    let mut parts = Builder::default();
+    let mut end = 0;
     let mut matches = regex(arguments, 2, budget)?.matches(whole, 0);
     while let Some(found) = matches.next(budget)? {
         // An empty match does not count at either end of the string or directly after another match.

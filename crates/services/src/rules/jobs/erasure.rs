@@ -60,7 +60,8 @@ impl Job {
     /// Fails if new events keep arriving for the entity or the files cannot be replaced.
     pub fn erase(&mut self, pack: &str, request: &Erasure) -> Result<ErasureResult> {
         self.frees_space = true;
-        let (mut deleted, mut trimmed) = (BTreeMap::<String, u64>::new(), None);
+        let mut deleted = BTreeMap::<String, u64>::new();
+        let mut trimmed = None;
         for _ in 0..SEARCHES_MAX {
             let ErasureMatches { fingerprint, rows, in_tables, in_streams, stream_ends, in_audit_log } =
                 self.search(pack, request)?;
@@ -70,7 +71,9 @@ impl Job {
                     self.call(Erase { fingerprint, matches: batch.to_vec() })?;
                     batch.iter().try_for_each(|_| self.step())?;
                 }
-                in_tables.into_iter().for_each(|(table, rows)| *deleted.entry(table).or_default() += rows);
+                for (table, rows) in in_tables {
+                    *deleted.entry(table).or_default() += rows;
+                }
             } else if request.trim_streams && trimmed.is_none() && !stream_ends.is_empty() {
                 let exporters = self.exporters();
                 trimmed =
@@ -120,7 +123,8 @@ impl Job {
     fn scrub(&mut self) -> Result<Vec<String>> {
         let service = self.service.clone();
         let failures = || service.board.snapshots.lock().failed;
-        let (failures_before, index) = (failures(), service.replication.change(Consensus::request_scrub));
+        let failures_before = failures();
+        let index = service.replication.change(Consensus::request_scrub);
         self.begin("replacing the log and the snapshots", None);
         loop {
             std::thread::park_timeout(PROGRESS_INTERVAL);

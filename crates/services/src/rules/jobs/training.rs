@@ -26,14 +26,16 @@ impl Job {
     ) -> Result<()> {
         let _models = self.runtime.block_on(models::load(&self.service.router, candidate))?;
         let (views, registry) = self.snapshot()?;
-        let catalog = &match candidate.files.is_empty() {
-            true => CompiledCatalog::from(registry.catalog().clone()),
-            false => SchemaChange::by_pack(&registry, candidate, 0)?.0.after().clone(),
+        let catalog = &if candidate.files.is_empty() {
+            CompiledCatalog::from(registry.catalog().clone())
+        } else {
+            SchemaChange::by_pack(&registry, candidate, 0)?.0.after().clone()
         };
         let policies = catalog.policies();
         let set = &TrainingSet::new(select_policy(&policies, &candidate.name, policy)?)?;
-        let fields = Vec::from_iter(set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)));
-        let (mut writer, mut group) = (DatasetWriter::new(&fields, out)?, RowGroup::new(&fields));
+        let fields: Vec<_> = set.columns.iter().map(|&(name, its_type)| Field::new(name, its_type)).collect();
+        let mut writer = DatasetWriter::new(&fields, out)?;
+        let mut group = RowGroup::new(&fields);
         let export =
             HistoryExport { set, active: registry.policies(), catalog, period, now_us: clock::wall_us() };
         let warnings = export.run(&HistorySnapshot::new(&views, self.scratch()), self, &mut |row| {

@@ -28,7 +28,8 @@ pub(super) fn request(bytes: &[u8]) -> Result<(), String> {
     let (line, body) = bytes.split_at(bytes.iter().position(|byte| *byte == b'\n').unwrap_or(bytes.len()));
     let line = String::from_utf8_lossy(line);
     let mut words = line.split(' ');
-    let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let path = words.next().unwrap_or_default();
     let query = words.next().unwrap_or_default();
     let response = registry.handle(method, path, query, body.get(1..).unwrap_or_default());
     let response = response.expect("a change returned by `decide` can be applied");

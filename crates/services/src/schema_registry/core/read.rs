@@ -17,7 +17,8 @@ const ENTRY_BYTES: usize = 1 << 10;
 
 impl Registry {
     pub(super) fn list_subjects(&self, query: Query<'_>) -> Outcome {
-        let (deleted, prefix) = (query.flag("deleted"), query.text("subjectPrefix").unwrap_or_default());
+        let deleted = query.flag("deleted");
+        let prefix = query.text("subjectPrefix").unwrap_or_default();
         let shown = self
             .subjects
             .iter()
@@ -41,9 +42,11 @@ impl Registry {
     }
 
     pub(super) fn list_schemas(&self, query: Query<'_>) -> Outcome {
-        let (deleted, latest) = (query.flag("deleted"), query.flag("latestOnly"));
+        let deleted = query.flag("deleted");
+        let latest = query.flag("latestOnly");
         let prefix = query.text("subjectPrefix").unwrap_or_default();
-        let (mut list, mut bytes) = (Vec::new(), 0);
+        let mut list = Vec::new();
+        let mut bytes = 0;
         for (name, subject) in self.subjects.iter().filter(|(name, _)| name.starts_with(&prefix)) {
             let shown: Vec<(u32, Version)> = subject.visible(deleted).collect();
             let first = if latest { shown.len().saturating_sub(1) } else { 0 };

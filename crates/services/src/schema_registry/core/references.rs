@@ -88,7 +88,8 @@ impl Resolver {
     pub(crate) fn provide(&mut self, reference: Reference, found: Option<Definition>) -> Result<(), String> {
         let found = found.ok_or_else(|| reference.not_found())?;
         if found.schema_type != self.source.schema_type {
-            let (found, expected) = (found.schema_type.name(), self.source.schema_type.name());
+            let found = found.schema_type.name();
+            let expected = self.source.schema_type.name();
             return Err(format!("reference {:.100} has type {found}; expected {expected}", reference.name));
         }
         self.bytes += found.text.len();

@@ -169,7 +169,8 @@ impl Registry {
             return Err(invalid("the ID belongs to another schema".to_owned()));
         }
         if self.subjects.get(subject).is_some_and(|known| known.last_version >= version) {
-            let (subject, reason) = (subject.to_owned(), "the version number was already used");
+            let subject = subject.to_owned();
+            let reason = "the version number was already used";
             return Err(ChangeError::Version { subject, version, reason });
         }
         self.schemas

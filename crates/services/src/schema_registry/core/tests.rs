@@ -20,7 +20,9 @@ impl Server {
     /// Creates a server by applying `changes`.
     fn replay(changes: impl IntoIterator<Item = Change>) -> Server {
         let mut server = Server::default();
-        changes.into_iter().for_each(|change| server.registry.apply(&change).unwrap());
+        for change in changes {
+            server.registry.apply(&change).unwrap();
+        }
         server
     }
 
@@ -243,7 +245,8 @@ fn replaying_changes_restores_the_registry() {
         let mut model: Vec<(String, &str)> = Vec::new();
         for _ in 0..60 {
             let mut pick = |among: &[&'static str]| among[random.random_range(0..among.len())];
-            let (subject, schema) = (pick(&["s", "t", "é u"]), pick(&[A, A_WITH_B, A_AND_B, "\"string\""]));
+            let subject = pick(&["s", "t", "é u"]);
+            let schema = pick(&[A, A_WITH_B, A_AND_B, "\"string\""]);
             let path = subject.replace(' ', "%20");
             let version = pick(&["1", "2", "3", "latest"]);
             let permanent = pick(&["", "?permanent=true"]);

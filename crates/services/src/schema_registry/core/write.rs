@@ -45,7 +45,8 @@ fn invalid(reason: impl ToString) -> Rejection {
 
 /// Removes insignificant whitespace from JSON, preserving the order of members.
 fn compact(text: &str) -> String {
-    let (mut in_string, mut is_escaped) = (false, false);
+    let mut in_string = false;
+    let mut is_escaped = false;
     text.chars()
         .filter(|c| {
             if in_string {

@@ -47,7 +47,8 @@ impl<'a> Planner<'a> {
     /// Plans NULLIF, whose result has the type of the left operand of the `=` operator. Within a family of
     /// types, PostgreSQL has operators that convert neither operand.
     fn null_if(&mut self, value: Typed, other: Typed) -> Result<Typed> {
-        let (own, compared) = (value.sql_type, self.comparison_type(value.sql_type, other.sql_type)?);
+        let own = value.sql_type;
+        let compared = self.comparison_type(value.sql_type, other.sql_type)?;
         let keeps_type = own.is_datetime()
             || own.is_integer() && compared.is_integer() && compared != SqlType::Oid
             || matches!(own, SqlType::Real | SqlType::Name);

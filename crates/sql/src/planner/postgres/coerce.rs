@@ -23,7 +23,8 @@ impl<'a> Planner<'a> {
         }
         let typed = self.adopt_type(typed, to)?;
         let typed = if to.is_string() { self.displayed(typed)? } else { typed };
-        let (from, zone) = (self.infer_parameter(&typed, to), self.context.time_zone);
+        let from = self.infer_parameter(&typed, to);
+        let zone = self.context.time_zone;
         let Some(function) = postgres::cast_function(from, to, context, zone)? else { return Ok(typed.expr) };
         if let Expr::Literal(datum) = &typed.expr {
             self.spend(datum.bytes())?;

@@ -28,7 +28,7 @@ impl<'a> Planner<'a> {
     pub(in crate::planner) fn fields_of(&self, table: &ast::Ident) -> Vec<&Field> {
         let is_own = |field: &&Field| field.table.eq_ignore_ascii_case(&table.value);
         let mut tables =
-            self.scopes.iter().rev().map(|scope| Vec::from_iter(scope.fields.iter().filter(is_own)));
+            self.scopes.iter().rev().map(|scope| scope.fields.iter().filter(is_own).collect::<Vec<_>>());
         tables.find(|fields| !fields.is_empty()).unwrap_or_default()
     }
 
@@ -36,7 +36,8 @@ impl<'a> Planner<'a> {
     fn row_to_json(&mut self, expr: &E) -> Result<Option<Typed>> {
         let E::Identifier(name) = expr else { return Ok(None) };
         self.spend(self.scopes.iter().map(|scope| scope.fields.len()).sum())?;
-        let (fields, mut all) = (self.fields_of(name), self.scopes.iter().flat_map(|scope| &scope.fields));
+        let fields = self.fields_of(name);
+        let mut all = self.scopes.iter().flat_map(|scope| &scope.fields);
         match fields.first().map(|field| field.whole_row) {
             _ if all.any(|field| field.name.eq_ignore_ascii_case(&name.value)) => return Ok(None),
             None | Some(WholeRow::Scalar) => return Ok(None),

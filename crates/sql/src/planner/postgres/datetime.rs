@@ -84,7 +84,8 @@ impl<'a> Planner<'a> {
             let names = INTERVAL_PARAMETERS.join(", ");
             SqlError::syntax(format!("make_interval takes each of these arguments at most once: {names}"))
         };
-        let (mut values, mut has_names) = (INTERVAL_PARAMETERS.map(|_| None), false);
+        let mut values = INTERVAL_PARAMETERS.map(|_| None);
+        let mut has_names = false;
         for (position, argument) in arguments.iter().enumerate() {
             let (position, value) = match argument {
                 FunctionArg::Unnamed(FunctionArgExpr::Expr(value)) if !has_names => (Some(position), value),

@@ -71,7 +71,8 @@ impl<'a> Planner<'a> {
         table: Option<&ast::Ident>,
         name: &ast::Ident,
     ) -> Result<Option<Typed>> {
-        let (table, name) = (table.map(|table| self.name_of(table)).transpose()?, self.name_of(name)?);
+        let table = table.map(|table| self.name_of(table)).transpose()?;
+        let name = self.name_of(name)?;
         for scope in self.scopes.iter().rev() {
             let mut found = scope.fields.iter().filter(|field| {
                 field.name == name && table.as_ref().map_or(!field.is_replaced, |table| field.table == *table)

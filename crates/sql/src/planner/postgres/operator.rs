@@ -26,7 +26,8 @@ impl<'a> Planner<'a> {
             if matches!(left, E::BinaryOp { op, .. } if comparison_of(&op.to_string()).is_some()) {
                 return Err(SqlError::syntax("comparisons cannot be chained; use AND or parentheses"));
             }
-            let (left, right) = (self.exprs(row_of(left))?, self.exprs(row_of(right))?);
+            let left = self.exprs(row_of(left))?;
+            let right = self.exprs(row_of(right))?;
             self.compare(comparison, left, right).map(Typed::boolean)
         } else if let "distinct" | "identical" = &*symbol {
             self.identical(row_of(left), row_of(right))
@@ -171,7 +172,8 @@ impl<'a> Planner<'a> {
             E::Subquery(query) => self.subquery_value(SubqueryUse::Array, query)?,
             _ => self.expr(patterns)?,
         };
-        let (value, (name, is_negated)) = (self.expr(value)?, positive(symbol));
+        let value = self.expr(value)?;
+        let (name, is_negated) = positive(symbol);
         let Some(Resolved::Scalar(matches)) =
             postgres::resolve(name, &[SqlType::Text; 2], self.context.time_zone)?
         else {

@@ -23,7 +23,9 @@ pub(super) struct Target<'a> {
 
 pub(super) fn slots_of<'e>(exprs: impl IntoIterator<Item = &'e Expr>) -> Slots {
     let mut slots = Slots::new();
-    exprs.into_iter().for_each(|expr| expr.add_slots(&mut slots));
+    for expr in exprs {
+        expr.add_slots(&mut slots);
+    }
     slots
 }
 
@@ -34,7 +36,9 @@ impl<'a> Planner<'a> {
         self.grow(fields.len())?;
         if let Some(alias) = target.alias {
             let name = self.name_of(alias)?;
-            fields.iter_mut().for_each(|field| field.table = name.clone());
+            for field in fields.iter_mut() {
+                field.table = name.clone();
+            }
         }
         Ok((scan, fields))
     }
@@ -76,13 +80,15 @@ impl<'a> Planner<'a> {
         others: &[Field],
     ) -> Result<Option<Box<Returning>>> {
         let Some(items) = items else { return Ok(None) };
-        let ((mut row, fields), mut outputs) = (self.target_row(target)?, Vec::new());
+        let (mut row, fields) = self.target_row(target)?;
+        let mut outputs = Vec::new();
         self.with_scope([&fields, others].concat(), |planner| {
             items.iter().try_for_each(|item| {
                 planner.add_item(item, &mut outputs).and_then(|()| check_width(outputs.len()))
             })
         })?;
-        let (mut columns, mut values) = (Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut values = Vec::new();
         for (name, typed) in outputs {
             let typed = match self.context.extension.and_then(|it| it.output(typed.sql_type)) {
                 Some(function) => self.invoke(function, vec![typed])?,
@@ -130,18 +136,18 @@ impl<'a> Planner<'a> {
         conditions: Vec<Expr>,
         needed: &mut Slots,
     ) -> Result<Joined> {
-        let (own, foreign) = (Slots::from_iter(scan.columns.iter().map(|it| it.slot)), others.written());
+        let own = Slots::from_iter(scan.columns.iter().map(|it| it.slot));
+        let foreign = others.written();
         let mut lookup = scan.clone();
         self.optimizer().plan_scan(&mut lookup, conditions.clone());
         let is_outer = !slots_of(lookup.access.keys.iter().map(|(key, _)| key)).is_disjoint(&foreign);
         // The inner side evaluates the conditions that read both sides.
-        let (of_target, of_others): (Vec<_>, _) = conditions.into_iter().partition(|it| match is_outer {
-            true => !it.slots().is_disjoint(&own),
-            false => it.slots().is_disjoint(&foreign),
+        let (of_target, of_others): (Vec<_>, _) = conditions.into_iter().partition(|it| {
+            if is_outer { !it.slots().is_disjoint(&own) } else { it.slots().is_disjoint(&foreign) }
         });
         needed.extend(slots_of(of_target.iter().chain(&of_others)));
         self.optimizer().plan_scan(scan, of_target);
-        let node = self.finish(others.filter(of_others), &Vec::from_iter(needed.iter().copied()))?;
+        let node = self.finish(others.filter(of_others), &needed.iter().copied().collect::<Vec<_>>())?;
         Ok(Joined { node, is_outer })
     }
 }

@@ -37,7 +37,8 @@ impl Generator {
                 format!("CASE WHEN {} THEN {one}{otherwise} END", self.condition(scope, depth - 1))
             }
             (3, _) => {
-                let (subject, case) = (part(self, Kind::Integer), part(self, Kind::Integer));
+                let subject = part(self, Kind::Integer);
+                let case = part(self, Kind::Integer);
                 format!(
                     "CASE {subject} WHEN {case} THEN {one} WHEN 1 THEN NULL ELSE {} END",
                     part(self, kind)
@@ -87,12 +88,14 @@ impl Generator {
     }
 
     pub(super) fn condition(&mut self, scope: &[Term], depth: usize) -> String {
-        let (kind, inner) = (self.kind(), depth.saturating_sub(1));
+        let kind = self.kind();
+        let inner = depth.saturating_sub(1);
         let part = |this: &mut Self| this.value(scope, kind, inner);
         let not = self.pick(&["", "NOT "]);
         match self.below(16) {
             0..3 if depth > 0 => {
-                let (one, other) = (self.condition(scope, inner), self.condition(scope, inner));
+                let one = self.condition(scope, inner);
+                let other = self.condition(scope, inner);
                 format!("{not}({one} {} {other})", self.pick(&["AND", "OR", "OR"]))
             }
             3 if depth > 0 => {
@@ -106,7 +109,8 @@ impl Generator {
             8 => format!("{} IS {not}NULL", part(self)),
             9 => format!("{} {not}BETWEEN {} AND {}", part(self), part(self), part(self)),
             10 => {
-                let (value, list) = (part(self), self.list(3, part));
+                let value = part(self);
+                let list = self.list(3, part);
                 let end = self.pick(&["", "", ", NULL"]);
                 format!(
                     "{value} {not}IN ({list}{})",
@@ -123,7 +127,8 @@ impl Generator {
     }
 
     fn condition_with_query(&mut self, scope: &[Term], kind: Kind, not: &str) -> String {
-        let (value, query) = (self.leaf(scope, kind), self.query(scope, &[kind]));
+        let value = self.leaf(scope, kind);
+        let query = self.query(scope, &[kind]);
         match self.below(5) {
             // SQLite 3.40 ignores DISTINCT with OFFSET directly inside EXISTS.
             0 | 1 if query.contains("SELECT DISTINCT") => {
@@ -134,7 +139,8 @@ impl Generator {
             // aggregates.
             2 if scope.iter().all(|term| term.is_column) => {
                 let (word, decisive) = self.pick(&[("ANY", "TRUE"), ("ALL", "FALSE")]);
-                let (comparison, alias) = (self.pick(&COMPARISONS), self.alias());
+                let comparison = self.pick(&COMPARISONS);
+                let alias = self.alias();
                 let any = |truth| {
                     format!(
                         "EXISTS (SELECT 1 FROM ({query}) {alias} WHERE ({value} {comparison} {alias}.c0) \
@@ -166,7 +172,8 @@ impl Generator {
         let condition = if self.one_in(6) { self.plain_condition(scope, &[]) } else { String::new() };
         let filter =
             if condition.is_empty() { String::new() } else { format!(" FILTER (WHERE {condition})") };
-        let (value, any) = (self.local_value(scope, kind), self.pick(scope).text);
+        let value = self.local_value(scope, kind);
+        let any = self.pick(scope).text;
         let call = |name: &str, argument: &str| format!("{name}({distinct}{argument}){filter}{over}");
         match (self.below(7), kind) {
             (0 | 1, Kind::Integer) => format!("COUNT(*){filter}{over}"),
@@ -195,9 +202,10 @@ impl Generator {
     /// are ordered by all terms. A query may have only one such function, because two of them could break
     /// ties differently.
     pub(super) fn window(&mut self, scope: &[Term], kind: Kind, may_count_rows: bool) -> String {
-        let partition = match self.one_in(3) {
-            true => String::new(),
-            false => format!("PARTITION BY {} ", self.list(2, |this| this.pick(scope).text)),
+        let partition = if self.one_in(3) {
+            String::new()
+        } else {
+            format!("PARTITION BY {} ", self.list(2, |this| this.pick(scope).text))
         };
         let first = self.pick(scope);
         let order = format!("{partition}ORDER BY {}{}", first.text, self.direction());

@@ -42,7 +42,8 @@ impl Generator {
     }
 
     pub(super) fn begin_statement(&mut self) {
-        (self.reads_left, self.aliases) = (1 + self.below(5), 0);
+        self.reads_left = 1 + self.below(5);
+        self.aliases = 0;
         self.named_queries.clear();
     }
 

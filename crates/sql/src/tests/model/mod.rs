@@ -93,10 +93,8 @@ struct Pair<'a> {
 
 impl Pair<'_> {
     fn run_ours(&mut self, text: &str, has_indexes: bool) -> Result<Vec<Vec<Datum>>, SqlError> {
-        let (script, catalog) = (
-            Script::parse(text, &Default::default())?.expect("the statement is not DDL"),
-            self.ours.catalog.clone(),
-        );
+        let script = Script::parse(text, &Default::default())?.expect("the statement is not DDL");
+        let catalog = self.ours.catalog.clone();
         let context = PlanContext { has_indexes, values: Some(&[]), ..PlanContext::new(&catalog) };
         match plan(&script, &context)?.statements.remove(0) {
             Statement::Query(query) => Ok(self.ours.run_query(&query, !has_indexes)?.rows),
@@ -149,11 +147,15 @@ struct Stats {
 
 fn run(seed: u64, sqlite: &mut Sqlite, stats: &mut Stats) {
     let mut generator = Generator::new(seed);
-    let (schema, partitions) = (generator.schema(), generator.pick(&[1, 2, 3, 5]));
+    let schema = generator.schema();
+    let partitions = generator.pick(&[1, 2, 3, 5]);
     let ddl = schema.ours.join(";\n");
     sqlite.reset();
-    schema.theirs.iter().for_each(|statement| drop(sqlite.run(statement)));
-    let (mut pair, mut rows) = (Pair { ours: Database::new(&ddl, partitions), theirs: sqlite }, [0; 3]);
+    for statement in schema.theirs.iter() {
+        drop(sqlite.run(statement));
+    }
+    let mut pair = Pair { ours: Database::new(&ddl, partitions), theirs: sqlite };
+    let mut rows = [0; 3];
     for number in 0..STATEMENTS_PER_SEED {
         if seed % 2 == 1 && number % 16 == 15 {
             pair.ours.stores.iter_mut().for_each(super::flush);
@@ -194,7 +196,8 @@ fn seeds() -> Range<u64> {
 #[test]
 #[ignore = "requires Python with SQLite; run by `cargo xtask compat`"]
 fn random_statements_match_sqlite() {
-    let (mut sqlite, mut stats) = (Sqlite::start(), Stats::default());
+    let mut sqlite = Sqlite::start();
+    let mut stats = Stats::default();
     for seed in seeds() {
         let ran =
             std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| run(seed, &mut sqlite, &mut stats)));

@@ -25,7 +25,8 @@ impl Generator {
 
     fn with(&mut self) -> String {
         let (word, kinds, query) = if self.one_in(4) {
-            let (first, all) = (self.select(&[], &[Kind::Integer]), self.pick(&["", " ALL"]));
+            let first = self.select(&[], &[Kind::Integer]);
+            let all = self.pick(&["", " ALL"]);
             let query = format!("{first} UNION{all} SELECT c0 + 2 FROM w WHERE c0 BETWEEN 0 AND 3");
             ("WITH RECURSIVE", vec![Kind::Integer], query)
         } else {
@@ -98,7 +99,8 @@ impl Generator {
             (groups, own) = self.groups(&own, kinds);
             scope = own.clone();
         }
-        let (has_windows, mut columns) = (self.one_in(6), Vec::new());
+        let has_windows = self.one_in(6);
+        let mut columns = Vec::new();
         for (at, &kind) in kinds.iter().enumerate() {
             let value = match self.below(10) {
                 _ if has_windows && (at == 0 || self.one_in(3)) => self.window(&own, kind, at == 0),
@@ -127,7 +129,8 @@ impl Generator {
         for _ in 0..self.below(3) {
             let mut key = self.pick(own);
             if key.kind == Kind::Integer && self.one_in(4) {
-                (key.text, key.is_column) = (format!("({} % 2)", key.text), false);
+                key.text = format!("({} % 2)", key.text);
+                key.is_column = false;
             }
             keys.push(key.text.clone());
             terms.push(key);
@@ -170,13 +173,14 @@ impl Generator {
     fn joins(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
         let (mut text, mut own) = self.relation(outer);
         while self.reads_left > 0 && self.one_in(2) {
-            let (right, terms) = match self.reads_left > 1 && self.one_in(6) {
-                true => {
-                    let ((one, left), (other, right)) = (self.relation(outer), self.relation(outer));
-                    let (kind, on) = (self.pick(&["JOIN", "LEFT JOIN"]), self.plain_condition(&right, &left));
-                    (format!("({one} {kind} {other} ON {on})"), [left, right].concat())
-                }
-                false => self.relation(outer),
+            let (right, terms) = if self.reads_left > 1 && self.one_in(6) {
+                let (one, left) = self.relation(outer);
+                let (other, right) = self.relation(outer);
+                let kind = self.pick(&["JOIN", "LEFT JOIN"]);
+                let on = self.plain_condition(&right, &left);
+                (format!("({one} {kind} {other} ON {on})"), [left, right].concat())
+            } else {
+                self.relation(outer)
             };
             let mut on = vec![self.plain_condition(&terms, &own)];
             own.extend(terms);
@@ -196,7 +200,8 @@ impl Generator {
 
     fn relation(&mut self, outer: &[Term]) -> (String, Vec<Term>) {
         let table = if self.reads_left > 1 && self.one_in(5) {
-            let (kinds, outer) = (self.kinds(), if self.one_in(3) { outer } else { &[] });
+            let kinds = self.kinds();
+            let outer = if self.one_in(3) { outer } else { &[] };
             Table::of_query(format!("({})", self.query(outer, &kinds)), &kinds)
         } else {
             self.reads_left = self.reads_left.saturating_sub(1);
@@ -213,7 +218,8 @@ impl Generator {
     pub(super) fn change(&mut self, table: &Table, rows: usize) -> String {
         self.begin_statement();
         self.reads_left = self.reads_left.min(3);
-        let (name, own) = (&table.name, table.terms(&table.name));
+        let name = &table.name;
+        let own = table.terms(&table.name);
         // In SQLite, subqueries see their own statement's writes, so SQLite writes to a copy of the table.
         let target = either(name, &format!("next.{name} AS {name}"));
         let goal = 4 + self.below(8);
@@ -236,7 +242,9 @@ impl Generator {
                 let query = self.query(&[], &kinds);
                 let value = |(at, column)| storable(column, &format!("c{at}"));
                 let values: Vec<String> = table.columns.iter().enumerate().map(value).collect();
-                let (values, order, limit) = (values.join(", "), self.order(kinds.len()), 1 + self.below(3));
+                let values = values.join(", ");
+                let order = self.order(kinds.len());
+                let limit = 1 + self.below(3);
                 format!("INSERT INTO {target} SELECT {values} FROM ({query}) q{order} LIMIT {limit}")
             }
             _ => {
@@ -256,9 +264,12 @@ impl Generator {
     }
 
     fn row(&mut self, table: &Table) -> String {
-        let value = |column: &Column| match self.one_in(if column.is_nullable { 4 } else { 200 }) {
-            true => "NULL".to_string(),
-            false => self.literal(column.kind),
+        let value = |column: &Column| {
+            if self.one_in(if column.is_nullable { 4 } else { 200 }) {
+                "NULL".to_string()
+            } else {
+                self.literal(column.kind)
+            }
         };
         format!("({})", table.columns.iter().map(value).collect::<Vec<_>>().join(", "))
     }

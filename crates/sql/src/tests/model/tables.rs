@@ -62,7 +62,9 @@ impl Generator {
 
     fn table(&mut self, name: &str, schema: &mut Schema) {
         let key_kind = if self.one_in(5) { Kind::Text } else { Kind::Integer };
-        let (mut columns, mut ours, mut theirs) = (Vec::new(), Vec::new(), Vec::new());
+        let mut columns = Vec::new();
+        let mut ours = Vec::new();
+        let mut theirs = Vec::new();
         let more = [("i", Kind::Integer), ("j", Kind::Integer), ("f", Kind::Fraction), ("s", Kind::Text)];
         for (name, kind) in [("k", key_kind), ("t", Kind::Time)].into_iter().chain(more) {
             let is_nullable = columns.len() >= 2 && !self.one_in(6);
@@ -111,9 +113,11 @@ impl Generator {
             ("MAX(s)", Kind::Text),
             ("MAX(t)", Kind::Time),
         ];
-        let (first, second) = (self.pick(&aggregates[..3]), self.pick(&aggregates[3..]));
+        let first = self.pick(&aggregates[..3]);
+        let second = self.pick(&aggregates[3..]);
         kinds.extend([Kind::Integer, first.1, second.1]);
-        let (view, groups) = (Table::of_query(name.to_string(), &kinds), groups.join(", "));
+        let view = Table::of_query(name.to_string(), &kinds);
+        let groups = groups.join(", ");
         let create = format!(
             "CREATE VIEW {name} ({}) AS SELECT {groups}, COUNT(*), {}, {} FROM {} GROUP BY {groups}",
             view.column_names(),

@@ -153,7 +153,8 @@ impl<'a> Compiler<'a, '_> {
             && !letters.contains('g')
             && !self.flags.is_perl
         {
-            (self.flags, self.rest) = (letters.chars().try_fold(self.flags, Flags::with)?, rest);
+            self.flags = letters.chars().try_fold(self.flags, Flags::with)?;
+            self.rest = rest;
         }
         Ok(())
     }
@@ -163,7 +164,9 @@ impl<'a> Compiler<'a, '_> {
         self.check_limit(self.depth, DEPTH_MAX, "levels of parentheses")?;
         self.depth += 1;
         let outer_flags = self.flags;
-        let (start, mut branches, mut jumps) = (self.states.len(), Vec::new(), Vec::new());
+        let start = self.states.len();
+        let mut branches = Vec::new();
+        let mut jumps = Vec::new();
         let mut branch = self.branch()?;
         while self.skip("|") {
             self.states.insert(self.states.len() - branch.length, State::Fork(branch.length as isize + 2));
@@ -188,7 +191,9 @@ impl<'a> Compiler<'a, '_> {
 
     fn branch(&mut self) -> Result<Node> {
         // Adjacent atoms are one part if they have no groups and agree on greediness.
-        let (start, mut parts, mut plain) = (self.states.len(), Vec::new(), Node::default());
+        let start = self.states.len();
+        let mut parts = Vec::new();
+        let mut plain = Node::default();
         self.skip_ignored();
         while !self.rest.is_empty() && !self.rest.starts_with(['|', ')']) {
             let next = match self.constraint()? {
@@ -208,7 +213,8 @@ impl<'a> Compiler<'a, '_> {
     /// Compiles a constraint if there is one, and returns its number of states.
     fn constraint(&mut self) -> Result<Option<usize>> {
         if let Some(open) = ["(?=", "(?!", "(?<=", "(?<!"].into_iter().find(|open| self.skip(open)) {
-            let (start, was_in_look) = (self.states.len(), std::mem::replace(&mut self.is_in_look, true));
+            let start = self.states.len();
+            let was_in_look = std::mem::replace(&mut self.is_in_look, true);
             let length = self.branches(")")?.length;
             self.is_in_look = was_in_look;
             self.states.insert(
@@ -242,7 +248,8 @@ impl<'a> Compiler<'a, '_> {
             '(' if self.skip("?:") || self.is_in_look => self.branches(")"),
             '(' => {
                 self.groups += 1;
-                let (number, body) = (self.groups, self.branches(")")?);
+                let number = self.groups;
+                let body = self.branches(")")?;
                 let group = Node { shape: None, ..body };
                 Ok(Node { shape: Some(Box::new(Shape::Group(number, body))), ..group })
             }
@@ -266,7 +273,8 @@ impl<'a> Compiler<'a, '_> {
         let (min, max, has_preference) = match bound {
             Some(rest) if rest.starts_with(|c: char| c.is_ascii_digit()) => {
                 self.rest = rest;
-                let (min, has_comma) = (self.number(10, 1, 9).unwrap_or(0), self.skip(","));
+                let min = self.number(10, 1, 9).unwrap_or(0);
+                let has_comma = self.skip(",");
                 let max = if has_comma { self.number(10, 1, 9) } else { Some(min) };
                 let limit = if self.flags.is_perl { 65_535 } else { 255 };
                 if !self.skip("}") || !(min..=limit).contains(&max.unwrap_or(min)) {
@@ -288,7 +296,8 @@ impl<'a> Compiler<'a, '_> {
     /// Applies the next quantifier, if any, to the atom that was just compiled.
     fn quantified(&mut self, atom: Node) -> Result<Node> {
         let Some(Quantifier { min, max, is_greedy }) = self.quantifier()? else { return Ok(atom) };
-        let (start, stride) = (self.states.len() - atom.length, atom.length as isize + 1);
+        let start = self.states.len() - atom.length;
+        let stride = atom.length as isize + 1;
         let body = self.states.split_off(start);
         // If there are groups, one required copy comes last and sets them.
         let trailing = usize::from(min > 0 && atom.shape.is_some());
@@ -342,7 +351,8 @@ impl<'a> Compiler<'a, '_> {
 
     /// Compiles a bracket expression after its `[`.
     fn bracket(&mut self) -> Result<Node> {
-        let (is_negated, mut set) = (self.skip("^"), Set::default());
+        let is_negated = self.skip("^");
+        let mut set = Set::default();
         if is_negated && self.flags.stops_at_newline && !self.flags.is_perl {
             set.add_range('\n', '\n', false);
         }

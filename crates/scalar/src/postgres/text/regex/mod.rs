@@ -160,7 +160,9 @@ pub(super) struct Matches<'t> {
 impl Matches<'_> {
     pub(super) fn next(&mut self, budget: &mut Budget<'_>) -> Result<Option<Range<usize>>> {
         let Some(offset) = self.offset else { return Ok(None) };
-        let (regex, text, mut found) = (&*self.regex, self.text, None);
+        let regex = &*self.regex;
+        let text = self.text;
+        let mut found = None;
         Search { regex, text, budget }.run(&regex.states, offset..text.len(), usize::MAX, &mut |range| {
             found.insert(range).start + usize::from(regex.root.is_greedy != Some(false))
         })?;
@@ -175,7 +177,8 @@ impl Matches<'_> {
 
     /// Locates the groups of a match. Group 0 is the whole match.
     pub(super) fn groups(&self, found: Range<usize>, budget: &mut Budget<'_>) -> Result<Groups> {
-        let (regex, mut groups) = (&*self.regex, vec![None; self.regex.groups + 1]);
+        let regex = &*self.regex;
+        let mut groups = vec![None; self.regex.groups + 1];
         budget.spend(groups.len())?;
         groups[0] = Some(found.clone());
         Search { regex, text: self.text, budget }.divide(&regex.root, &regex.states, found, &mut groups)?;
@@ -199,7 +202,8 @@ impl Search<'_, '_> {
         mut cutoff: usize,
         accept: &mut dyn FnMut(Range<usize>) -> usize,
     ) -> Result<()> {
-        let (mut threads, mut at) = (self.regex.spare.borrow_mut().pop().unwrap_or_default(), range.start);
+        let mut threads = self.regex.spare.borrow_mut().pop().unwrap_or_default();
+        let mut at = range.start;
         let Threads { current, next, pending, visited, generation } = &mut threads;
         visited.resize(visited.len().max(states.len() + 1), 0);
         current.clear();
@@ -338,7 +342,8 @@ impl Search<'_, '_> {
                     let (head, tail) = states.split_at(part.length);
                     let end = self.boundary([head, tail], part.is_greedy, range.clone(), 0)?;
                     self.divide(part, head, range.start..end, groups)?;
-                    (states, range.start) = (tail, end);
+                    states = tail;
+                    range.start = end;
                 }
             }
             Some(Shape::Branches(branches)) => {
@@ -362,7 +367,10 @@ impl Search<'_, '_> {
                 while let Some(tail) = states.get(if *is_loop { 0 } else { body.length + 1 }..) {
                     match self.boundary([own, tail], body.is_greedy, range.clone(), range.start + 1)? {
                         end if end == range.end => return self.divide(body, own, range, groups),
-                        end => (states, range.start) = (tail, end),
+                        end => {
+                            states = tail;
+                            range.start = end;
+                        }
                     }
                 }
             }

@@ -33,7 +33,9 @@ fn group_converges_without_faults() {
 
 #[test]
 fn group_stays_safe_and_converges_under_faults() {
-    let (mut syncs, mut restarts, mut generations) = (0, 0, 0);
+    let mut syncs = 0;
+    let mut restarts = 0;
+    let mut generations = 0;
     for seed in 100..400 {
         let world = run(seed, Chaos::all());
         syncs += world.syncs_completed;

@@ -174,7 +174,8 @@ impl World {
             client.member_id.clear();
             client.state = ClientState::Down { until_ms };
         }
-        let (change, leave) = (self.happens(self.chaos.change), self.happens(self.chaos.leave));
+        let change = self.happens(self.chaos.change);
+        let leave = self.happens(self.chaos.leave);
         let client = &mut self.clients[index];
         if change && matches!(client.state, ClientState::Working { .. }) {
             client.metadata += 1;
